@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -19,11 +19,19 @@ use ottla_storage::{
 
 use super::{context, now};
 
-/// Where the kit's `kafka` is, if anywhere.
+/// Where the kit's `kafka` is, if anywhere, with all of Kafka's jars.
 pub(crate) fn kit() -> Option<PathBuf> {
-    let named = std::env::var_os("OTTLA_KAFKA_KIT").map(PathBuf::from);
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/kit/kafka");
-    named.into_iter().chain([beside]).find(|path| path.exists())
+    // The kit fetches them at its first use, without a lock: on a new machine one test would run a jar that
+    // another one is writing.
+    static KIT: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
+        let named = std::env::var_os("OTTLA_KAFKA_KIT").map(PathBuf::from);
+        let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/kit/kafka");
+        let kit = named.into_iter().chain([beside]).find(|path| path.exists())?;
+        let fetched = Command::new("python3").arg(&kit).arg("fetch").output().unwrap();
+        assert!(fetched.status.success(), "{fetched:?}");
+        Some(kit)
+    });
+    KIT.clone()
 }
 
 fn append(log: &mut PartitionLog, batch: bytes::Bytes, origin: AppendOrigin) {

@@ -320,7 +320,8 @@ async fn a_share_coordinator_that_is_away_keeps_no_group_from_the_partitions_of_
         "GroupId": "g", "MemberId": "m", "MemberEpoch": 0, "SubscribedTopicNames": ["t"],
     });
     let (given, waited) = until("partitions", || {
-        let (_, address) = coordinator_of(&at)?;
+        // Until it is missed, the broker that was killed may be named.
+        let (_, address) = coordinator_of(&at).filter(|(node, _)| *node != 3)?;
         let began = Instant::now();
         let beat = Client::open(&address).ask(HEARTBEAT, 1, &body);
         let given = beat["Assignment"]["TopicPartitions"][0]["Partitions"].as_array()?.len();
