@@ -110,7 +110,20 @@ func TestMany(t *testing.T) {
 	}
 }
 """
-FILES = {"python": {"test_many.py": PYTHON}, "node": {"many.test.js": NODE}, "go": {"many_test.go": GO},
+DOTNET = """static class Many
+{
+    public const int AtOnce = AT_ONCE;
+
+    public static IEnumerable<Test> All => Enumerable.Range(0, TESTS).Select(number => new Test($"orders {number}", async () =>
+    {
+        await using var broker = await Broker.StartAsync();
+        var fault = await broker.FaultAsync(new() { Api = "Produce", Error = "NOT_LEADER_OR_FOLLOWER" });
+        await Kcat.Produce(broker, $"{number}");
+        Equal(1, await fault.HitsAsync());
+    }));
+}
+"""
+FILES = {"python": {"test_many.py": PYTHON}, "node": {"many.test.js": NODE}, "go": {"many_test.go": GO}, "dotnet": {"Many.cs": DOTNET},
          "java": {"tests/ManyTest.java": JAVA, "resources/junit-platform.properties": JUNIT}}
 
 
@@ -142,6 +155,15 @@ def processes(session: int) -> tuple[set[int], set[int]]:
     return brokers, others
 
 
+def wait_for_brokers(session: int) -> float:
+    """Waits until a session has no broker; gives the seconds that it took."""
+    began = time.monotonic()
+    while left := processes(session)[0]:
+        assert time.monotonic() - began < 20, f"{len(left)} brokers are left"
+        time.sleep(0.01)
+    return time.monotonic() - began
+
+
 def killed(*command: object, **how: object) -> str:
     """Kills a runner, and whatever it started but brokers, in the midst of its tests."""
     silent = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
@@ -155,8 +177,4 @@ def killed(*command: object, **how: object) -> str:
         with suppress(ProcessLookupError):
             os.kill(process, signal.SIGKILL)
     runner.wait()
-    began = time.monotonic()
-    while left := processes(runner.pid)[0]:
-        assert time.monotonic() - began < 20, f"{len(left)} brokers are left"
-        time.sleep(0.01)
-    return f"none of {len(brokers)} brokers is left {(time.monotonic() - began) * 1000:.0f} ms after their runner was killed"
+    return f"none of {len(brokers)} brokers is left {wait_for_brokers(runner.pid) * 1000:.0f} ms after their runner was killed"

@@ -1,0 +1,190 @@
+// What a test holds: a broker from its start to its end, and the controls that concern all of it.
+using System.Globalization;
+using System.Text.Json;
+using System.Text.Json.Nodes;
+
+namespace Ottla;
+
+/// <summary>A Kafka-compatible broker for tests, or several that form a cluster: in a process of its own, on free ports, in memory.</summary>
+/// <remarks>It ends when it is disposed, and in any case with this process.</remarks>
+/// <example><code>await using var broker = await Broker.StartAsync();</code></example>
+public sealed class Broker : IAsyncDisposable
+{
+    private readonly Child child;
+    private readonly Channel channel;
+    private readonly LastException last;
+    private int disposed;
+
+    private Broker(Child child, JsonElement addresses, LastException last)
+    {
+        this.child = child;
+        this.last = last;
+        Bootstrap = addresses.Text("bootstrap");
+        Http = addresses.GetProperty("http").GetString() ?? "";
+        channel = new Channel(addresses.Text("control"));
+    }
+
+    /// <summary>For <c>BootstrapServers</c>.</summary>
+    public string Bootstrap { get; }
+
+    /// <summary>Serves <c>/metrics</c>; empty where a setting has switched that off.</summary>
+    public string Http { get; }
+
+    /// <summary>Starts one broker with the usual settings.</summary>
+    /// <exception cref="OttlaException">It did not start; the message says why.</exception>
+    public static Task<Broker> StartAsync(CancellationToken cancellationToken = default) =>
+        StartAsync(new BrokerOptions(), cancellationToken);
+
+    /// <summary>Starts a broker, or several that form a cluster.</summary>
+    /// <exception cref="OttlaException">It did not start; the message says why.</exception>
+    public static Task<Broker> StartAsync(BrokerOptions options, CancellationToken cancellationToken = default)
+    {
+        ArgumentNullException.ThrowIfNull(options);
+        // Not async itself: what marks the caller's flow as the test's would stay in here.
+        return StartAsync(options, new LastException(), cancellationToken);
+    }
+
+    private static async Task<Broker> StartAsync(BrokerOptions options, LastException last, CancellationToken cancellationToken)
+    {
+        Child? child = null;
+        try
+        {
+            var settings = options.Settings.Select(setting => $"--set={setting.Key}={Plain(setting.Value)}");
+            child = new Child([$"--brokers={Plain(options.Brokers)}", .. settings]);
+            return new Broker(child, await child.ReadyAsync(cancellationToken).ConfigureAwait(false), last);
+        }
+        catch
+        {
+            last.Dispose();
+            if (child is not null)
+            {
+                await child.DisposeAsync().ConfigureAwait(false);
+            }
+            throw;
+        }
+    }
+
+    /// <summary>Makes a topic, with settings such as <c>cleanup.policy</c>; gives its name.</summary>
+    public async Task<string> TopicAsync(
+        string name, int partitions = 1, int? replicas = null, IReadOnlyDictionary<string, string>? settings = null,
+        CancellationToken cancellationToken = default)
+    {
+        var own = new JsonObject(settings?.Select(of => KeyValuePair.Create(of.Key, (JsonNode?)of.Value)) ?? []);
+        JsonObject asked = new() { ["name"] = name, ["partitions"] = partitions, ["replicas"] = replicas, ["settings"] = own };
+        await channel.AskAsync("topic", asked, cancellationToken).ConfigureAwait(false);
+        return name;
+    }
+
+    /// <summary>Has requests go wrong.</summary>
+    /// <example><code>await broker.FaultAsync(new() { Api = "Produce", Error = "NOT_LEADER_OR_FOLLOWER", Times = 2 });</code></example>
+    public async Task<FaultHandle> FaultAsync(Fault fault, CancellationToken cancellationToken = default)
+    {
+        ArgumentNullException.ThrowIfNull(fault);
+        var made = await channel.AskAsync("fault", fault.WithEffects(), cancellationToken).ConfigureAwait(false);
+        return new FaultHandle(channel, made.GetProperty("fault").GetInt64());
+    }
+
+    /// <summary>The requests so far; with <paramref name="wait"/>, once so many are answered.</summary>
+    public async Task<IReadOnlyList<SeenRequest>> SeenAsync(
+        Which? which = null, int? wait = null, TimeSpan? within = null, CancellationToken cancellationToken = default)
+    {
+        var asked = (which ?? new Which()).Parameters();
+        asked["wait"] = wait;
+        asked["within"] = Json.Span(within);
+        var answer = await channel.AskAsync("seen", asked, cancellationToken).ConfigureAwait(false);
+        return answer.List("requests", SeenRequest.Of);
+    }
+
+    /// <summary>Waits until a group's members have their partitions; with <c>lag: 0</c> until these are read to the end.</summary>
+    public async Task<IReadOnlyList<Member>> SettledAsync(
+        string group, int? members = null, long? lag = null, TimeSpan? within = null, CancellationToken cancellationToken = default)
+    {
+        JsonObject asked = new() { ["group"] = group, ["members"] = members, ["lag"] = lag, ["within"] = Json.Span(within) };
+        var answer = await channel.AskAsync("settled", asked, cancellationToken).ConfigureAwait(false);
+        return answer.List("members", Member.Of);
+    }
+
+    /// <summary>Begins a rebalance now.</summary>
+    public Task RebalanceAsync(string group, CancellationToken cancellationToken = default) =>
+        channel.AskAsync("rebalance", new() { ["group"] = group }, cancellationToken);
+
+    /// <summary>Has a broker lead a partition.</summary>
+    public Task LeadAsync(string topic, int partition, int broker, CancellationToken cancellationToken = default) =>
+        channel.AskAsync("lead", new() { ["topic"] = topic, ["partition"] = partition, ["broker"] = broker }, cancellationToken);
+
+    /// <summary>
+    /// Does now what is due after so long, for one of these: a topic's retention and compaction, the end of a client's session,
+    /// the abort that fences a transaction's producer. The clock stays.
+    /// </summary>
+    /// <example><code>await broker.LaterAsync(TimeSpan.FromDays(8), topic: "orders");</code></example>
+    public Task LaterAsync(
+        TimeSpan span, string? topic = null, string? client = null, string? transaction = null,
+        CancellationToken cancellationToken = default)
+    {
+        JsonObject asked = new() { ["span"] = Json.Span(span), ["topic"] = topic, ["client"] = client, ["transaction"] = transaction };
+        return channel.AskAsync("later", asked, cancellationToken);
+    }
+
+    /// <summary>One of the brokers, by its node id: 1 and up.</summary>
+    public Node Node(int number = 1) => new(channel, number);
+
+    /// <summary>Remembers all that the brokers hold.</summary>
+    public Task SaveAsync(string name = "", CancellationToken cancellationToken = default) =>
+        channel.AskAsync("save", new() { ["name"] = name }, cancellationToken);
+
+    /// <summary>Goes back to what was saved, at the same address.</summary>
+    public Task LoadAsync(string name = "", CancellationToken cancellationToken = default) =>
+        channel.AskAsync("load", new() { ["name"] = name }, cancellationToken);
+
+    /// <summary>Removes all faults: for the end of each of the tests that share a broker.</summary>
+    /// <exception cref="OttlaException">A fault was never hit, so its test has not tested it.</exception>
+    public Task EndTestAsync(CancellationToken cancellationToken = default) => EndTestAsync(null, cancellationToken);
+
+    /// <summary>Ends the test, and the broker at once: there is nothing to keep.</summary>
+    /// <exception cref="OttlaException">A fault was never hit. Where the test threw before, that is the inner exception.</exception>
+    public async ValueTask DisposeAsync()
+    {
+        if (Interlocked.Exchange(ref disposed, 1) == 1)
+        {
+            return;
+        }
+        last.Dispose();
+        try
+        {
+            if (!child.HasEnded)
+            {
+                await EndTestAsync(last.Thrown, CancellationToken.None).ConfigureAwait(false);
+            }
+        }
+        finally
+        {
+            channel.Dispose();
+            await child.DisposeAsync().ConfigureAwait(false);
+        }
+    }
+
+    private async Task EndTestAsync(Exception? before, CancellationToken cancellationToken)
+    {
+        var neverHit = (await channel.AskAsync("end", [], cancellationToken).ConfigureAwait(false)).Texts("never_hit");
+        if (neverHit.Count > 0)
+        {
+            var reason = before is null ? "" : $" (the last exception in this test: {before.Message})";
+            throw new OttlaException($"never hit: {string.Join("; ", neverHit)}{reason}", before);
+        }
+    }
+
+    // As Kafka writes it, whatever the test's culture: true, 0.5.
+    private static string? Plain(object value) =>
+        value is bool yes ? (yes ? "true" : "false") : Convert.ToString(value, CultureInfo.InvariantCulture);
+}
+
+/// <summary>What a broker is started with.</summary>
+/// <example><code>new() { Brokers = 3, Settings = { ["num.partitions"] = 3 } }</code></example>
+public sealed record BrokerOptions
+{
+    /// <summary>How many form the cluster.</summary>
+    public int Brokers { get; init; } = 1;
+
+    /// <summary>Those of a Kafka broker.</summary>
+    public IDictionary<string, object> Settings { get; init; } = new Dictionary<string, object>();
+}

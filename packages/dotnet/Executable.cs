@@ -1,0 +1,45 @@
+// Where the program is. A build puts it beside the tests, but a package cannot say that it is executable, and that folder
+// may be read-only or somebody else's: so it goes to the user's cache once, where Java's and Go's helpers keep it too.
+using System.Runtime.InteropServices;
+
+namespace Ottla;
+
+internal static class Executable
+{
+    private static readonly Lazy<string> Own = new(Cached);
+
+    /// <summary><c>OTTLA_PROGRAM</c> names another one.</summary>
+    public static string Find() => Variable("OTTLA_PROGRAM") ?? Own.Value;
+
+    private static string Cached()
+    {
+        var kernel = OperatingSystem.IsLinux() ? "linux" : OperatingSystem.IsMacOS() ? "osx" : "win";
+        var system = $"{kernel}-{RuntimeInformation.ProcessArchitecture.ToString().ToLowerInvariant()}";
+        // A build for one system has no folder for each.
+        string[] folders = [Path.Join(AppContext.BaseDirectory, "runtimes", system, "native"), AppContext.BaseDirectory];
+        var packed = folders.Select(folder => new FileInfo(Path.Join(folder, "ottla"))).FirstOrDefault(file => file.Exists);
+        if (packed is null || OperatingSystem.IsWindows())
+        {
+            throw new OttlaException($"no package of Ottla has brought a program for {system}; OTTLA_PROGRAM names another one");
+        }
+        var folder = Path.Join(Caches(), "ottla", File.ReadAllText($"{packed.FullName}.sha256"));
+        var program = new FileInfo(Path.Join(folder, "ottla"));
+        if (!program.Exists || program.Length != packed.Length)
+        {
+            Directory.CreateDirectory(folder);
+            // Tests run side by side: each sees the whole file or none.
+            var begun = packed.CopyTo(Path.Join(folder, Path.GetRandomFileName()));
+            begun.UnixFileMode = UnixFileMode.UserRead | UnixFileMode.UserWrite | UnixFileMode.UserExecute;
+            begun.MoveTo(program.FullName, overwrite: true);
+        }
+        return program.FullName;
+    }
+
+    private static string Caches()
+    {
+        var home = Environment.GetFolderPath(Environment.SpecialFolder.UserProfile, Environment.SpecialFolderOption.DoNotVerify);
+        return Variable("XDG_CACHE_HOME") ?? Path.Join(home, OperatingSystem.IsMacOS() ? "Library/Caches" : ".cache");
+    }
+
+    private static string? Variable(string name) => Environment.GetEnvironmentVariable(name) is { Length: > 0 } value ? value : null;
+}
