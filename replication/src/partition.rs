@@ -16,7 +16,7 @@ mod flushing;
 pub(crate) mod group;
 pub(crate) mod relocation;
 pub mod remote;
-mod returns;
+pub mod returns;
 mod submission;
 mod watches;
 

@@ -199,6 +199,8 @@ def standstill(stage: Stage) -> None:
             page.get_by_role("link", name="billing").click()
             why = page.locator(".why")
             expect(why).to_contain_text(says, timeout=60_000)
+            if cure:
+                expect(why.get_by_role("button", name=cure)).to_be_visible()
             stage.accessible(page)
             if stage.shows:
                 page.screenshot(path=stage.shown(f"standstill-{make.__name__}"))

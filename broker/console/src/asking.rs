@@ -5,7 +5,6 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::again::Watched;
 use crate::ask::User;
 use crate::crowd::Crowd;
 use crate::history::Pasts;
@@ -24,7 +23,6 @@ pub(crate) struct Shared {
     /// Who is searching: one at a time for each user.
     pub(crate) searches: Turns<String>,
     pub(crate) pasts: Pasts,
-    pub(crate) watched: Watched,
     pub(crate) room: Room,
     pub(crate) crowd: Crowd,
 }
@@ -44,8 +42,8 @@ pub(crate) struct Asking {
 impl Shared {
     pub(crate) fn new(host: Arc<dyn Host>) -> Arc<Self> {
         let sampler = Sampler::new(host.clock(), host.metrics());
-        let (searches, pasts, watched, room, crowd) = Default::default();
-        Arc::new(Self { host, sampler, searches, pasts, watched, room, crowd })
+        let (searches, pasts, room, crowd) = Default::default();
+        Arc::new(Self { host, sampler, searches, pasts, room, crowd })
     }
 }
 

@@ -58,4 +58,5 @@ mod turns;
 mod why;
 
 pub use host::{Caller, Entry, Facts, Host, Question, Sight, Terms};
+pub use offsets::RETURNS;
 pub use route::{Body, Console, Reached};

@@ -6,12 +6,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use kafka_protocol::messages::{ListOffsetsRequest, TopicName};
 
 use crate::ask::{User, text};
 use crate::problem::{self, Problem};
 use crate::sample::{Place, Sample, Topic};
 
+const UNCOMMITTED: i8 = 0;
 const COMMITTED: i8 = 1;
 const READ_FROM_END: i64 = -1;
 
@@ -45,6 +47,35 @@ pub(crate) async fn bounds(
     Ok(both.collect())
 }
 
+/// What their leaders say of these partitions, each at its time. Those without a leader are left out.
+async fn listed(
+    user: &User,
+    (name, topic): (&str, &Topic),
+    times: impl Iterator<Item = (i32, i64)>,
+    isolation: i8,
+) -> Result<Vec<ListOffsetsPartitionResponse>, Problem> {
+    let mut by_leader: BTreeMap<i32, Vec<ListOffsetsPartition>> = BTreeMap::new();
+    for (partition, time) in times {
+        if let Some(of) = topic.partition(partition).filter(|of| of.leader >= 0) {
+            let asked = ListOffsetsPartition::default().with_partition_index(partition);
+            by_leader.entry(of.leader).or_default().push(asked.with_timestamp(time));
+        }
+    }
+    let mut said = Vec::new();
+    for (leader, partitions) in by_leader {
+        let asked = ListOffsetsTopic::default()
+            .with_name(TopicName(text(name)))
+            .with_partitions(partitions);
+        let request = ListOffsetsRequest::default()
+            .with_replica_id((-1).into())
+            .with_isolation_level(isolation)
+            .with_topics(vec![asked]);
+        let answer = user.ask_node(leader, 7, &request).await?;
+        said.extend(answer.topics.into_iter().flat_map(|topic| topic.partitions));
+    }
+    Ok(said)
+}
+
 /// The first offset at or after a time, of each partition that has one; -1 and -2 are the end and the start.
 pub(crate) async fn offsets_at(
     user: &User,
@@ -53,31 +84,16 @@ pub(crate) async fn offsets_at(
     partitions: &[i32],
     time: i64,
 ) -> Result<BTreeMap<i32, i64>, Problem> {
-    let mut by_leader: BTreeMap<i32, Vec<ListOffsetsPartition>> = BTreeMap::new();
-    for partition in partitions {
-        let leader = topic.partition(*partition).map_or(-1, |of| of.leader);
-        if leader < 0 {
-            continue;
-        }
-        let asked = ListOffsetsPartition::default().with_partition_index(*partition);
-        by_leader.entry(leader).or_default().push(asked.with_timestamp(time));
-    }
-    if by_leader.is_empty() && !partitions.is_empty() {
+    let times = partitions.iter().map(|partition| (*partition, time));
+    let said = listed(user, (name, topic), times, UNCOMMITTED).await?;
+    if said.is_empty() && !partitions.is_empty() {
         return Err(Problem::silent(format!("no partition of {name} has a leader now")));
     }
     let mut found = BTreeMap::new();
-    for (leader, partitions) in by_leader {
-        let asked = ListOffsetsTopic::default()
-            .with_name(TopicName(text(name)))
-            .with_partitions(partitions);
-        let request =
-            ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(vec![asked]);
-        let answer = user.ask_node(leader, 7, &request).await?;
-        for of in answer.topics.into_iter().flat_map(|topic| topic.partitions) {
-            problem::check(of.error_code, None)?;
-            if of.offset >= 0 {
-                found.insert(of.partition_index, of.offset);
-            }
+    for of in said {
+        problem::check(of.error_code, None)?;
+        if of.offset >= 0 {
+            found.insert(of.partition_index, of.offset);
         }
     }
     Ok(found)
@@ -90,27 +106,10 @@ pub(crate) async fn stable_offsets(
     topic: &Topic,
     partitions: &[i32],
 ) -> Result<BTreeMap<i32, i64>, Problem> {
-    let mut by_leader: BTreeMap<i32, Vec<ListOffsetsPartition>> = BTreeMap::new();
-    for partition in partitions {
-        let leader = topic.partition(*partition).map_or(-1, |of| of.leader);
-        let asked = ListOffsetsPartition::default().with_partition_index(*partition);
-        by_leader.entry(leader).or_default().push(asked.with_timestamp(READ_FROM_END));
-    }
-    let mut found = BTreeMap::new();
-    for (leader, partitions) in by_leader.into_iter().filter(|(leader, _)| *leader >= 0) {
-        let topic = ListOffsetsTopic::default()
-            .with_name(TopicName(text(name)))
-            .with_partitions(partitions);
-        let request = ListOffsetsRequest::default()
-            .with_replica_id((-1).into())
-            .with_isolation_level(COMMITTED)
-            .with_topics(vec![topic]);
-        let answer = user.ask_node(leader, 7, &request).await?;
-        let partitions = answer.topics.into_iter().flat_map(|topic| topic.partitions);
-        let known = partitions.filter(|of| of.error_code == 0);
-        found.extend(known.map(|of| (of.partition_index, of.offset)));
-    }
-    Ok(found)
+    let times = partitions.iter().map(|partition| (*partition, READ_FROM_END));
+    let said = listed(user, (name, topic), times, COMMITTED).await?;
+    let known = said.into_iter().filter(|of| of.error_code == 0);
+    Ok(known.map(|of| (of.partition_index, of.offset)).collect())
 }
 
 /// The same for places of many topics.
@@ -129,35 +128,32 @@ pub(crate) async fn stable_places<'a>(
     stable
 }
 
-/// A time that is none: above it stands the offset since which consumers may have begun to read anew.
-const RETURNS: i64 = i64::MIN;
+/// A time of ListOffsets that is none, between brokers. An offset above it asks where consumers began to read
+/// anew since that offset. The answer has the place as its offset, how often in a row as its time, and as its
+/// epoch for how many seconds the leader has counted.
+pub const RETURNS: i64 = i64::MIN;
 
-/// Where consumers began to read anew after an offset of each partition, and how often in a row; -1 where
-/// they did not. Only brokers are told.
+/// Such an answer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Returns {
+    /// -1 where nobody came back.
+    pub(crate) offset: i64,
+    pub(crate) times: i64,
+    pub(crate) watched_seconds: i32,
+}
+
+/// What is known of an offset of each partition: see [`RETURNS`].
 pub(crate) async fn returns_since(
     itself: &User,
     name: &str,
     topic: &Topic,
     places: &[(i32, i64)],
-) -> Result<BTreeMap<i32, (i64, i64)>, Problem> {
-    let mut by_leader: BTreeMap<i32, Vec<ListOffsetsPartition>> = BTreeMap::new();
-    for (partition, since) in places {
-        let leader = topic.partition(*partition).map_or(-1, |of| of.leader);
-        let asked = ListOffsetsPartition::default().with_partition_index(*partition);
-        let asked = asked.with_timestamp(RETURNS.saturating_add(*since));
-        by_leader.entry(leader).or_default().push(asked);
-    }
-    let mut found = BTreeMap::new();
-    for (leader, partitions) in by_leader.into_iter().filter(|(leader, _)| *leader >= 0) {
-        let asked = ListOffsetsTopic::default()
-            .with_name(TopicName(text(name)))
-            .with_partitions(partitions);
-        let request =
-            ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(vec![asked]);
-        let answer = itself.ask_node(leader, 7, &request).await?;
-        let partitions = answer.topics.into_iter().flat_map(|topic| topic.partitions);
-        let known = partitions.filter(|of| of.error_code == 0);
-        found.extend(known.map(|of| (of.partition_index, (of.offset, of.timestamp))));
-    }
-    Ok(found)
+) -> Result<BTreeMap<i32, Returns>, Problem> {
+    let times = places.iter().map(|(of, since)| (*of, RETURNS.saturating_add(*since)));
+    let said = listed(itself, (name, topic), times, UNCOMMITTED).await?;
+    let known = said.into_iter().filter(|of| of.error_code == 0).map(|of| {
+        let (offset, times, watched_seconds) = (of.offset, of.timestamp, of.leader_epoch);
+        (of.partition_index, Returns { offset, times, watched_seconds })
+    });
+    Ok(known.collect())
 }

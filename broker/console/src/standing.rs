@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use ottla_security::acl::ResourceKind;
 
-use crate::again::Reading;
+use crate::again::{self, Reading};
 use crate::asking::Asking;
 use crate::history::{self, Commits, Reach, Waits};
 use crate::members::Member;
@@ -151,7 +151,7 @@ async fn look_closer(asking: &Asking, sample: &Sample, all: &mut [Standing]) {
         history::waits_at((&asking.itself, &asking.room), place, leader, *at).await
     });
     let (waits, readings) =
-        tokio::join!(join_all(waits), asking.watched.ask(&asking.itself, sample, &behind));
+        tokio::join!(join_all(waits), again::readings(&asking.itself, sample, &behind));
     let is_held = |of: &Standing| of.stable.is_some_and(|at| of.at() >= at && at < of.end);
     // Whoever may not see transactions is told that there is one.
     let open = match all.iter().any(is_held) {

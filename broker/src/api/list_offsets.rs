@@ -10,7 +10,7 @@
 //! from Apache Kafka: a leader that others may have replaced, as it has not heard a majority for a lease's
 //! time, asks them before it says where the end is; an unknown isolation level is INVALID_REQUEST, not -1,
 //! as in Fetch. Between brokers, a time far below zero asks where consumers read again and again (see
-//! [`looking::RETURNS`]): clients get UNSUPPORTED_VERSION for it, as in Kafka.
+//! [`ottla_console::RETURNS`]): clients get UNSUPPORTED_VERSION for it, as in Kafka.
 
 mod looking;
 
@@ -214,11 +214,7 @@ fn look_up(
     let entry = ctx.services.topics.by_name(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let partition = entry.led(asked.partition_index).map_err(|none| none.code())?;
     if let Some(since) = returns {
-        let found = partition.returns_since(since).map_or(NOTHING, |(offset, times)| Found {
-            offset,
-            timestamp: Timestamp(times.into()),
-            epoch: LeaderEpoch::NONE,
-        });
+        let found = partition.returns_since(since, ctx.now.mono).into();
         return Ok((partition, Looked::Found(found)));
     }
     let group = partition.group().map(|group| group.id());

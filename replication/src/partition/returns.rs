@@ -5,18 +5,28 @@
 //! read anything as long as nobody asks, but for the look at a flag.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use ottla_protocol::model::Offset;
+use ottla_protocol::model::{MonoTime, Offset};
 use parking_lot::Mutex;
 
 use super::Partition;
 
 /// Places that are watched at once.
-const WATCHES_MAX: usize = 4;
+const WATCHES_MAX: usize = 16;
 /// Clients that are told apart behind each; whoever was silent for longest is forgotten.
 const READERS_MAX: usize = 16;
 /// Reads after which nobody seems to ask any more.
 const READS_MAX: u32 = 10_000;
+
+/// What was seen behind a place.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Returned {
+    /// Where a consumer began to read anew, and how often in a row.
+    pub place: Option<(Offset, u32)>,
+    /// How long it is watched without a break: that nobody came back says nothing of the time before.
+    pub watched: Duration,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Returns {
@@ -28,6 +38,7 @@ pub(super) struct Returns {
 #[derive(Debug)]
 struct Watch {
     since: Offset,
+    begun: MonoTime,
     /// Each by itself: several that read on side by side come to the same places. The latest is the last.
     readers: Vec<Reader>,
     /// Reads until this ends.
@@ -85,18 +96,18 @@ impl Returns {
         }
     }
 
-    fn since(&self, since: Offset) -> Option<(Offset, u32)> {
+    fn since(&self, since: Offset, now: MonoTime) -> Returned {
         let mut watches = self.watches.lock();
         if let Some(watch) = watches.iter_mut().find(|watch| watch.since == since) {
             watch.left = READS_MAX;
-            return watch.place();
+            return Returned { place: watch.place(), watched: now.since(watch.begun) };
         }
         if watches.len() >= WATCHES_MAX {
             watches.remove(0);
         }
-        watches.push(Watch { since, readers: Vec::new(), left: READS_MAX });
+        watches.push(Watch { since, begun: now, readers: Vec::new(), left: READS_MAX });
         self.is_watched.store(true, Ordering::Relaxed);
-        None
+        Returned { place: None, watched: Duration::ZERO }
     }
 }
 
@@ -110,14 +121,22 @@ impl Partition {
     /// Where a consumer began to read anew at or after an offset, and how often in a row, as far as that
     /// happened since somebody asked first.
     #[must_use]
-    pub fn returns_since(&self, since: Offset) -> Option<(Offset, u32)> {
-        self.returns.since(since)
+    pub fn returns_since(&self, since: Offset, now: MonoTime) -> Returned {
+        self.returns.since(since, now)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn at(seconds: u64) -> MonoTime {
+        MonoTime::from_start(Duration::from_secs(seconds))
+    }
+
+    fn place(returns: &Returns, since: i64) -> Option<(Offset, u32)> {
+        returns.since(Offset(since), at(0)).place
+    }
 
     fn noted(returns: &Returns, client: u64, reads: &[i64]) {
         reads.iter().for_each(|from| returns.note(client, Offset(*from)));
@@ -127,25 +146,25 @@ mod tests {
     fn who_fails_on_a_record_is_told_from_who_reads_on() {
         let returns = Returns::default();
         noted(&returns, 1, &[42, 42, 42]);
-        assert_eq!(returns.since(Offset(42)), None, "nobody had asked");
+        assert_eq!(place(&returns, 42), None, "nobody had asked");
         // It reads on to the end, and comes back; others are further, or not as far.
         noted(&returns, 1, &[42, 60, 3, 42, 61, 62, 42, 63]);
-        assert_eq!(returns.since(Offset(42)), Some((Offset(42), 2)));
-        assert_eq!(returns.since(Offset(43)), None);
+        assert_eq!(place(&returns, 42), Some((Offset(42), 2)));
+        assert_eq!(place(&returns, 43), None);
     }
 
     #[test]
     fn many_that_read_the_same_neither_come_back_nor_hide_who_does() {
         let returns = Returns::default();
-        assert_eq!(returns.since(Offset(42)), None);
+        assert_eq!(place(&returns, 42), None);
         let read_on = |from| (2..6).for_each(|client| noted(&returns, client, &[from]));
         (100..110).for_each(read_on);
-        assert_eq!(returns.since(Offset(42)), None);
+        assert_eq!(place(&returns, 42), None);
         for from in 110..114 {
             noted(&returns, 1, &[42]);
             read_on(from);
         }
-        assert_eq!(returns.since(Offset(42)), Some((Offset(42), 3)));
+        assert_eq!(place(&returns, 42), Some((Offset(42), 3)));
         (10..100).for_each(|client| noted(&returns, client, &[200]));
         assert_eq!(returns.watches.lock()[0].readers.len(), READERS_MAX);
     }
@@ -153,13 +172,24 @@ mod tests {
     #[test]
     fn nothing_is_watched_for_long_that_nobody_asks_about() {
         let returns = Returns::default();
-        for since in 0..10 {
-            assert_eq!(returns.since(Offset(since)), None);
+        for since in 0..20 {
+            assert_eq!(place(&returns, since), None);
         }
         assert_eq!(returns.watches.lock().len(), WATCHES_MAX);
         for from in 0..i64::from(READS_MAX) {
             returns.note(1, Offset(from));
         }
         assert!(returns.watches.lock().is_empty() && !returns.is_watched.load(Ordering::Relaxed));
+    }
+
+    #[test]
+    fn a_watch_that_was_lost_says_that_it_is_new() {
+        let returns = Returns::default();
+        let watched = |since, now| returns.since(Offset(since), at(now)).watched.as_secs();
+        assert_eq!([watched(42, 5), watched(42, 20)], [0, 15]);
+        for other in (100..).take(WATCHES_MAX) {
+            watched(other, 20);
+        }
+        assert_eq!([watched(42, 21), watched(42, 23)], [0, 2]);
     }
 }

@@ -3,8 +3,10 @@
 //! Owns: the meaning of special times, and which tier knows an answer. Never: reads the second tier, or
 //! waits.
 
+use ottla_console::RETURNS;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp};
+use ottla_replication::partition::returns::Returned;
 use ottla_replication::partition::{Isolation, Partition, PartitionError, Watermarks};
 use ottla_storage::{LogError, PartitionLog, TimestampedOffset};
 
@@ -18,13 +20,17 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// An offset above this, as a time, asks where consumers began to read anew since that offset, and how often:
-/// the answer has the place as its offset, and the number as its time.
-pub(super) const RETURNS: i64 = i64::MIN;
-
-/// The offset that such a time names.
+/// The offset that a time names which is none: see [`RETURNS`].
 pub(super) fn returns_since(timestamp: i64) -> Option<Offset> {
     (timestamp < RETURNS / 2).then(|| Offset(timestamp - RETURNS))
+}
+
+impl From<Returned> for Found {
+    fn from(Returned { place, watched }: Returned) -> Self {
+        let (offset, times) = place.unwrap_or((Offset::NONE, 0));
+        let seconds = i32::try_from(watched.as_secs()).unwrap_or(i32::MAX);
+        Self { offset, timestamp: Timestamp(times.into()), epoch: LeaderEpoch(seconds) }
+    }
 }
 
 /// An offset with its record's time and epoch, as the response carries them.
