@@ -98,7 +98,7 @@ async fn begun(ctx: &RequestContext, heartbeat: ShareHeartbeat, first: Beat) -> 
             Ok(results) => results.iter().flat_map(|(_, _, of)| of).find_map(|(_, of)| of.err()),
             Err(code) => Some(code),
         };
-        if let Some(code) = failed {
+        if let Some(code) = has_begun.err().or(failed) {
             tracing::warn!(%group, %code, "a share group cannot begin everywhere yet");
         }
     });
