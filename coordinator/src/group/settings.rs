@@ -68,10 +68,33 @@ pub struct ConsumerTimes {
     pub assignment_interval: Duration,
 }
 
+/// What the times of one kind of group are called. Written out, since every heartbeat asks for them.
+struct TimeKeys {
+    session_timeout: &'static str,
+    heartbeat_interval: &'static str,
+    assignment_interval: &'static str,
+    /// The only one that may change for all groups while brokers run.
+    assignment_interval_of_all: &'static str,
+}
+
+const CONSUMER_KEYS: TimeKeys = TimeKeys {
+    session_timeout: "consumer.session.timeout.ms",
+    heartbeat_interval: "consumer.heartbeat.interval.ms",
+    assignment_interval: "consumer.assignment.interval.ms",
+    assignment_interval_of_all: "group.consumer.assignment.interval.ms",
+};
+
+const SHARE_KEYS: TimeKeys = TimeKeys {
+    session_timeout: "share.session.timeout.ms",
+    heartbeat_interval: "share.heartbeat.interval.ms",
+    assignment_interval: "share.assignment.interval.ms",
+    assignment_interval_of_all: "group.share.assignment.interval.ms",
+};
+
 impl ShareSettings {
     /// The times of a group, with what is set for it alone.
     pub(crate) fn of_group(&self, group: &str, image: &MetadataImage) -> ConsumerTimes {
-        self.times.of_group("share", group, image)
+        self.times.of_group(&SHARE_KEYS, group, image)
     }
 }
 
@@ -92,13 +115,13 @@ impl Default for ShareSettings {
 impl ConsumerSettings {
     /// The times of a group, with what is set for it alone.
     pub(crate) fn of_group(&self, group: &str, image: &MetadataImage) -> ConsumerTimes {
-        self.times.of_group("consumer", group, image)
+        self.times.of_group(&CONSUMER_KEYS, group, image)
     }
 }
 
 impl ConsumerTimes {
     /// These, unless a group of this kind has its own.
-    fn of_group(self, kind: &str, group: &str, image: &MetadataImage) -> Self {
+    fn of_group(self, keys: &TimeKeys, group: &str, image: &MetadataImage) -> Self {
         let own = ConfigResource::new(ResourceType::Group, group);
         let everybody = ConfigResource::cluster_default();
         let millis = |of: &ConfigResource, key: &str| {
@@ -106,15 +129,12 @@ impl ConsumerTimes {
             millis.map(Duration::from_millis)
         };
         let or = |key: &str, default: Duration| millis(&own, key).unwrap_or(default);
-        // The only one that may change for all groups while brokers run.
-        let key = |name: &str| format!("{kind}.{name}");
-        let interval = key("assignment.interval.ms");
         let assignment_interval =
-            millis(&everybody, &format!("group.{interval}")).unwrap_or(self.assignment_interval);
+            millis(&everybody, keys.assignment_interval_of_all).unwrap_or(self.assignment_interval);
         Self {
-            session_timeout: or(&key("session.timeout.ms"), self.session_timeout),
-            heartbeat_interval: or(&key("heartbeat.interval.ms"), self.heartbeat_interval),
-            assignment_interval: or(&interval, assignment_interval),
+            session_timeout: or(keys.session_timeout, self.session_timeout),
+            heartbeat_interval: or(keys.heartbeat_interval, self.heartbeat_interval),
+            assignment_interval: or(keys.assignment_interval, assignment_interval),
         }
     }
 }

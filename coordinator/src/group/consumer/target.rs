@@ -45,6 +45,10 @@ impl ConsumerGroup {
 
     /// Makes a target assignment for the group's epoch, unless the last one is too young.
     pub(super) fn renew_target(&mut self, turn: &mut Turn<'_>) {
+        // As with nearly every heartbeat.
+        if self.epoch <= self.target.epoch {
+            return;
+        }
         let settings = turn.settings.consumer.of_group(&self.id, turn.image);
         let is_first = self.targets.is_empty();
         if is_first || is_over(self.target.made_at, settings.assignment_interval, turn.now) {
