@@ -4,6 +4,8 @@
 //! again, or knows what is asked for. Invariants: an answer is whole when it is given on; no metadata
 //! address of a cloud is contacted unless a setting asks for the machine's role.
 
+mod spares;
+
 use std::collections::HashMap;
 use std::io;
 use std::pin::{Pin, pin};
@@ -11,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::poll;
 use http_body_util::BodyExt as _;
 use hyper::Uri;
@@ -32,6 +34,7 @@ use parking_lot::Mutex;
 
 use crate::SMALL_BYTES_MAX;
 use crate::refusal::Refusal;
+use spares::{Share, Spares};
 
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// Until an answer begins, and between two pieces of it. What is sent gets more time.
@@ -55,6 +58,7 @@ struct Shared {
     asks_for_role: bool,
     /// By `host:port`, the last one used behind the others.
     idle: Mutex<HashMap<String, Vec<Idle>>>,
+    spares: Spares,
 }
 
 /// A connection that has nothing to do.
@@ -137,7 +141,8 @@ impl Way {
     /// Without `tls` only plain addresses are reached. `asks_for_role` lets the machine's own role be asked
     /// for, at the cloud's metadata address.
     pub(crate) fn new(machine: Machine, tls: Option<TlsClient>, asks_for_role: bool) -> Self {
-        Self(Arc::new(Shared { machine, tls, asks_for_role, idle: Mutex::default() }))
+        let (idle, spares) = Default::default();
+        Self(Arc::new(Shared { machine, tls, asks_for_role, idle, spares }))
     }
 }
 
@@ -212,10 +217,11 @@ impl HttpService for Way {
         let sent = request.body().content_length() as u64;
         let patience = SILENCE_MAX + Duration::from_secs(sent / BYTES_PER_SECOND_MIN);
         let Link { sender, connection, is_ended } = &mut link;
+        let memory = self.0.spares.share();
         let exchange = async {
             let answered = self.in_time(patience, sender.send_request(request)).await?;
             let (parts, body) = answered.map_err(of_hyper)?.into_parts();
-            Ok::<_, HttpError>((parts, self.collect(body).await?))
+            Ok::<_, HttpError>((parts, self.collect(body, &memory).await?))
         };
         let (parts, body) = drive(connection, is_ended, exchange).await?;
         if !link.is_ended {
@@ -273,12 +279,12 @@ impl Way {
         Ok(Link { sender, connection: Box::pin(connection), is_ended: false })
     }
 
-    async fn collect(&self, mut body: Incoming) -> Result<Bytes, HttpError> {
+    async fn collect(&self, mut body: Incoming, memory: &Share) -> Result<Bytes, HttpError> {
         let said = body.size_hint().lower();
         if said > ANSWER_BYTES_MAX {
             return Err(unasked(Unasked::TooLong));
         }
-        let mut whole = BytesMut::with_capacity(usize::try_from(said).unwrap_or(0));
+        let mut whole = memory.buffer(usize::try_from(said).unwrap_or(0));
         while let Some(frame) = self.in_time(SILENCE_MAX, body.frame()).await? {
             let frame = frame.map_err(of_hyper)?;
             let Some(data) = frame.data_ref() else { continue };
@@ -287,7 +293,7 @@ impl Way {
             }
             whole.extend_from_slice(data);
         }
-        Ok(whole.freeze())
+        Ok(memory.freeze(whole))
     }
 
     async fn in_time<T>(
