@@ -2,10 +2,11 @@
 
 Owns: one process after the other from the same command. Never: judges what one did.
 """
-import random, subprocess, threading
+import random, subprocess, threading, time
 
 # Some end by themselves when there is nothing to do: they are started again no more often than this.
 PAUSE = 4
+LOOK = 0.1
 
 
 class Life(threading.Thread):
@@ -21,17 +22,16 @@ class Life(threading.Thread):
             with open(self.log, "ab") as log:
                 self.process = subprocess.Popen(self.command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
             self.starts += 1
-            try:
-                self.process.wait(None if self.quiet.is_set() else self.rng.uniform(*self.between))
-            except subprocess.TimeoutExpired:
-                if not self.quiet.is_set():
+            due = time.monotonic() + self.rng.uniform(*self.between)
+            # Its process is ended here alone: whoever else did it could meet the one before.
+            while self.process.poll() is None and not self.over.wait(LOOK):
+                if time.monotonic() > due and not self.quiet.is_set():
                     self.kills += 1
-                    self.process.kill()
-                self.process.wait()
+                    break
+            self.process.kill()
+            self.process.wait()
             self.over.wait(PAUSE)
 
     def end(self):
         self.over.set()
-        if self.process:
-            self.process.kill()
         self.join()
