@@ -1,0 +1,89 @@
+"""The scripted share consumer of confluent-kafka (librdkafka, KIP-932). Usage: confluent_shares.py BOOTSTRAP [CASE...]"""
+import sys, time
+from collections import Counter
+from collections.abc import Callable
+
+from confluent_kafka import AcknowledgeType, Message, Producer, ShareConsumer
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
+from check import run, same, unique
+
+BOOTSTRAP = sys.argv[1]
+LIMIT = 60
+
+
+def jobs(count: int, prefix: str = "job") -> list[str]:
+    return [f"{prefix}-{number}" for number in range(count)]
+
+
+def send(topic: str, values: list[str]) -> None:
+    producer = Producer({"bootstrap.servers": BOOTSTRAP, "batch.num.messages": 10})
+    for value in values:
+        producer.produce(topic, value, value)
+    same(producer.flush(LIMIT), 0, "unsent records")
+
+
+def new_queue(partitions: int, values: list[str], settings: dict[str, str]) -> tuple[str, str]:
+    """A topic with these records, and a group that begins with the first of them."""
+    admin, topic, group = AdminClient({"bootstrap.servers": BOOTSTRAP}), unique("cs-jobs"), unique("cs-workers")
+    admin.create_topics([NewTopic(topic, partitions, 1)])[topic].result(LIMIT)
+    entries = [ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET) for key, value in (settings | {"share.auto.offset.reset": "earliest"}).items()]
+    for done in admin.incremental_alter_configs([ConfigResource("group", group, incremental_configs=entries)]).values():
+        done.result(LIMIT)
+    send(topic, values)
+    return topic, group
+
+
+def worker(topic: str, group: str, mode: str = "explicit") -> ShareConsumer:
+    member = ShareConsumer({"bootstrap.servers": BOOTSTRAP, "group.id": group, "share.acknowledgement.mode": mode})
+    member.subscribe([topic])
+    return member
+
+
+def work(members: list[ShareConsumer], count: int, verdict: Callable[[Message], AcknowledgeType] | None) -> list[tuple[str, int]]:
+    """So many deliveries, each with its number. Without a verdict the client accepts by itself."""
+    got: list[tuple[str, int]] = []
+    deadline = time.monotonic() + LIMIT
+    while len(got) < count:
+        assert time.monotonic() < deadline, f"{len(got)} of {count} deliveries came"
+        for member in members:
+            for record in member.poll(0.2):
+                assert record.error() is None, record.error()
+                got.append((record.value().decode(), record.delivery_count()))
+                if verdict:
+                    member.acknowledge(record, verdict(record))
+            same([error for error in member.commit_sync(LIMIT).values() if error], [], "errors of a commit")
+    return got
+
+
+def nothing_is_left(topic: str, group: str) -> None:
+    """Whatever the group had left would come before a new record."""
+    send(topic, ["last"])
+    with worker(topic, group, "implicit") as member:
+        same(work([member], 1, None), [("last", 1)], "what the next member gets")
+
+
+def queue() -> None:
+    topic, group = new_queue(3, jobs(300), {})
+    with worker(topic, group) as one, worker(topic, group) as other:
+        got = work([one, other], 300, lambda _: AcknowledgeType.ACCEPT)
+    same(sorted(got), sorted((job, 1) for job in jobs(300)), "deliveries")
+    nothing_is_left(topic, group)
+
+
+def deliveries() -> None:
+    topic, group = new_queue(1, ["good", "bad", "never"], {"share.delivery.count.limit": "3"})
+    verdicts = {b"good": AcknowledgeType.ACCEPT, b"bad": AcknowledgeType.REJECT, b"never": AcknowledgeType.RELEASE}
+    with worker(topic, group) as member:
+        got = work([member], 5, lambda record: verdicts[record.value()])
+    same(Counter(got), Counter([("good", 1), ("bad", 1), ("never", 1), ("never", 2), ("never", 3)]), "deliveries")
+    nothing_is_left(topic, group)
+
+
+def implicit() -> None:
+    topic, group = new_queue(1, jobs(50), {})
+    with worker(topic, group, "implicit") as member:
+        same(work([member], 50, None), [(job, 1) for job in jobs(50)], "deliveries")
+    nothing_is_left(topic, group)
+
+
+run({"share-queue": queue, "share-words": deliveries, "share-implicit": implicit}, sys.argv[2:])
