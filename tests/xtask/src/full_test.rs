@@ -110,12 +110,12 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     outcome.check("object stores", || Ok(problems(with_broker(root, OBJECTS))));
     outcome.check("Kafka's plugin", || Ok(problems(with_broker(root, PLUGIN))));
     let broker = target_folder(root)?.join("debug/ottla");
-    outcome.check("instructions", || Ok(problems(instructions(root, &broker))));
     for (name, program) in [("console", CONSOLE), ("packages", PACKAGES), ("image", IMAGE)] {
         outcome.command(name, Command::new(program).arg(&broker).current_dir(root));
     }
     outcome.check("release build", || Ok(problems(release.join())));
     outcome.check("budgets", || Ok(problems(budgets(root))));
+    outcome.check("instructions", || Ok(problems(instructions(root))));
     say(&format!("--- {}", outcome.summary()));
     outcome.finish()
 }
@@ -157,11 +157,12 @@ fn budgets(root: &Path) -> Result<()> {
     steps::run(command.current_dir(root))
 }
 
-/// The same of what its requests cost, which a debug build shows as well.
-fn instructions(root: &Path, broker: &Path) -> Result<()> {
+/// The same of what its requests cost.
+fn instructions(root: &Path) -> Result<()> {
     ensure_program("valgrind", "valgrind")?;
+    let binary = target_folder(root)?.join("release/ottla");
     let mut command = Command::new("python3");
-    command.arg(INSTRUCTIONS).args(["--check", "--binary"]).arg(broker);
+    command.arg(INSTRUCTIONS).args(["--check", "--binary"]).arg(binary);
     steps::run(command.current_dir(root))
 }
 
