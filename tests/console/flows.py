@@ -16,7 +16,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from playwright.sync_api import Page, expect
 
 from many import commit_for
-from standstill import hanging, held_back, poisoned, without_topic
+from standstill import Program, hanging, held_back, poisoned, without_topic
 from stage import Broker, Stage, until
 
 MARKUP = '<img src=x onerror="window.hit=1"><b>bold</b>'
@@ -153,7 +153,7 @@ def odd_records(stage: Stage) -> None:
 
 
 def stuck_consumer(stage: Stage) -> None:
-    """Why does it stand still? Then the group is moved, with before and after."""
+    """Why does it stand still? Then its offsets are reset, with before and after."""
     broker = stage.broker()
     client = producer(broker)
     past = int(time.time() * 1000) - 50 * 60_000
@@ -166,55 +166,101 @@ def stuck_consumer(stage: Stage) -> None:
     until("a record", lambda: consumer.poll(0.5))
     consumer.commit(offsets=[TopicPartition("payments", 0, 42)], asynchronous=False)
     page = stage.page(broker.link)
-    page.get_by_role("link", name="billing").click()
+    expect(rows(page, "billing").locator(".state.warn")).to_contain_text("Stable, lagging")
+    expect(rows(page, "billing")).to_contain_text(re.compile(r"458 · oldest \d+ min"))
+    stage.accessible(page)
+    if stage.shows:
+        page.screenshot(path=stage.shown("overview-lagging"))
+    page.locator(".lagging").get_by_role("link", name="billing").click()
     why = page.locator(".why")
-    expect(why).to_contain_text("billing-1 on 127.0.0.1 got the record at offset 42 and never came back", timeout=40_000)
+    # In one look: a moment later the page knows, and offers it.
+    watching = until("the watching", lambda: next((text for text in why.all_inner_texts() if "up to ten seconds" in text or "never came back" in text), None), 40)
+    assert ("Skip" in watching) == ("never came back" in watching), watching
+    expect(why).to_contain_text("“billing-1” on 127.0.0.1 got the record at offset 42 and never came back", timeout=40_000)
     expect(rows(page, "payments").first).to_contain_text(re.compile(r"\d+ s ago"))
     expect(page.locator("figure svg")).to_be_visible()
     stage.picture(page, "group")
     stage.accessible(page)
-    page.get_by_label("Go on at").select_option("offset")
-    page.get_by_role("textbox", name="Offset").fill("100")
-    page.get_by_role("button", name="Show what changes").click()
+    page.get_by_label("Reset to").select_option("offset")
+    for offset, effect in (("40", "2 records would be read again"), ("42", "No record would be skipped"), ("100", "58 records would be skipped")):
+        page.get_by_role("textbox", name="Offset").fill(offset)
+        expect(page.locator(".plan")).to_have_count(0)
+        page.get_by_role("button", name="Preview").click()
+        expect(page.locator(".plan")).to_contain_text(effect)
     expect(page.get_by_text("stop the application first")).to_be_visible()
     consumer.close()
     expect(why).to_contain_text("Nobody is connected")
-    page.get_by_role("button", name="Move 1 partition").click()
+    page.get_by_role("button", name="Reset offsets of 1 partition").click()
     expect(rows(page, "payments").first).to_contain_text("100")
     committed = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "billing"})
     assert committed.committed([TopicPartition("payments", 0)], timeout=10)[0].offset == 100
     committed.close()
 
 
+def skip_one(stage: Stage, page: Page, program: Program) -> None:
+    """The form says what its preview does, so that asking again skips no more than before."""
+    plan, skipped = page.get_by_role("region", name="Preview"), "1 record would be skipped and never processed"
+    page.get_by_role("button", name="Skip this record").click()
+    expect(plan).to_be_focused()
+    expect(plan).to_be_in_viewport(ratio=1)
+    expect(plan).to_contain_text(skipped)
+    for label, value in (("Reset to", "offset"), ("Topic", "payments"), ("Partition", "0")):
+        expect(page.get_by_role("combobox", name=label)).to_have_value(value)
+    expect(page.get_by_role("textbox", name="Offset")).to_have_value("31")
+    with page.expect_response("**/api/reset") as again:
+        page.get_by_role("button", name="Preview").click()
+    assert [row["after"] for row in again.value.json()["rows"]] == ["31"]
+    expect(plan).to_contain_text(re.compile("stop the application first.*then start the application again"))
+    expect(plan.get_by_role("button")).to_be_disabled()
+    stage.accessible(page)
+    if stage.shows:
+        page.screenshot(path=stage.shown("standstill-skip"))
+    program.stop()
+    plan.get_by_role("button", name="Reset offsets of 1 partition").click()
+    expect(page.get_by_text("The offsets are reset")).to_be_visible()
+    expect(rows(page, "payments").first.get_by_role("cell").nth(1)).to_have_text("31")
+
+
+def abort_transfer(stage: Stage, page: Page) -> None:
+    """One is told what an abort costs before it, and that it happened after it."""
+    why = page.locator(".why")
+    why.get_by_role("button", name="Abort “transfer”").click()
+    expect(why).to_contain_text(re.compile("Only the records of this transaction are lost.*producer is fenced"))
+    if stage.shows:
+        page.screenshot(path=stage.shown("standstill-abort"))
+    why.locator(".danger").click()
+    expect(page.get_by_text("The transaction “transfer” is aborted")).to_be_visible()
+    assert "add consumers" not in why.inner_text()
+    expect(why).to_contain_text("No lag")
+    expect(page.locator(".bar .state.good")).to_contain_text("Stable")
+
+
 def standstill(stage: Stage) -> None:
     """Each cause is named, with its cure at hand."""
+    never = ".*Only if that does not help.*never processed.*Skip this record"
     for make, says, cure in (
-        (poisoned, "reads the record at offset 30 again and again", "Pass over this record"), (hanging, "got the record at offset 30 and never came back", "Pass over this record"),
-        (held_back, "The open transaction transfer holds back", "Abort transfer"), (without_topic, "The topic payments was deleted", None),
+        (poisoned, "reads the record at offset 30 again and again", f"First fix the application{never}"),
+        (hanging, "got the record at offset 30 and never came back", f"No progress for .*First restart{never}"),
+        (held_back, "The open transaction “transfer” holds back", "has been open for .*Abort “transfer”"),
+        (without_topic, "The topic “payments” was deleted", "Create the topic again"),
     ):
         broker = stage.broker()
         program = make(broker.bootstrap)
         try:
             page = stage.page(broker.link)
-            page.get_by_role("link", name="billing").click()
+            rows(page, "billing").get_by_role("link", name="billing").click()
             why = page.locator(".why")
             expect(why).to_contain_text(says, timeout=60_000)
-            if cure:
-                expect(why.get_by_role("button", name=cure)).to_be_visible()
+            expect(why).to_contain_text(re.compile(cure))
+            expect(page.locator(".bar .state.bad")).to_contain_text("stalled")
             stage.accessible(page)
             if stage.shows:
                 page.screenshot(path=stage.shown(f"standstill-{make.__name__}"))
             if make is poisoned:
                 expect(why).to_contain_text("twelve")
-                why.get_by_role("button", name=cure).click()
-                expect(page.get_by_text("stop the application first")).to_be_visible()
-                program.stop()
-                page.get_by_role("button", name="Move 1 partition").click()
-                expect(rows(page, "payments").first).to_contain_text("31")
+                skip_one(stage, page, program)
             elif make is held_back:
-                why.get_by_role("button", name=cure).click()
-                why.locator(".danger").click()
-                expect(why).to_contain_text("Nothing waits")
+                abort_transfer(stage, page)
         finally:
             program.stop()
 
@@ -229,7 +275,7 @@ def transactions(stage: Stage) -> None:
     client.flush()
     commit_for(broker.bootstrap, ["auditor"], "accounts")
     page = stage.page(f"{broker.link}#/transactions")
-    expect(rows(page, "transfer")).to_contain_text("auditor")
+    expect(rows(page, "transfer")).to_contain_text("“accounts”, partition 0: 1 record, from group “auditor”")
     stage.accessible(page)
     page.goto(f"{broker.link}#/groups/auditor")
     expect(page.locator("main")).to_contain_text(re.compile("open transaction holds back|Nobody is connected"))
@@ -239,6 +285,7 @@ def transactions(stage: Stage) -> None:
     page.get_by_role("button", name="Abort").click()
     page.locator(".sure .danger").click()
     expect(page.get_by_text("No transaction is open")).to_be_visible()
+    expect(page.get_by_text("The transaction “transfer” is aborted")).to_be_visible()
     page.goto(f"{broker.link}#/topics/accounts")
     expect(rows(page, "half done")).to_contain_text("aborted")
 

@@ -1,8 +1,8 @@
 // Is all well, what comes in, who is behind; and the first record of a new broker.
 import { useAnswer } from './ask.js';
-import { Command, Copy, groupState, html, Lag, State, to, Trouble } from './view.js';
+import { Command, Copy, GroupState, html, isLate, Lag, State, to, Trouble } from './view.js';
 import { Send } from './send.js';
-import { bytes, count, number, short } from './words.js';
+import { bytes, count, number, short, span } from './words.js';
 
 /** @param {{topics: any[]}} props */
 export const TopicRows = ({ topics }) => topics.map((of) => html`
@@ -15,7 +15,7 @@ export const TopicRows = ({ topics }) => topics.map((of) => html`
 /** @param {{groups: any[]}} props */
 export const GroupRows = ({ groups }) => groups.map((of) => html`
   <tr key=${of.name}><th scope="row"><a data-row href=${to(['groups', of.name])}>${of.name}</a></th>
-    <td><${State} kind=${groupState(of.state)}>${of.state}</${State}></td>
+    <td><${GroupState} state=${of.state} late=${isLate(of)} /></td>
     <td class="dim more">${[of.kind, of.protocol !== of.kind && of.protocol].filter(Boolean).join(', ')}</td>
     <td class="right"><${Lag} lag=${of.lag} waits=${of.waits_ms} /></td></tr>`);
 
@@ -40,11 +40,15 @@ function Health({ answer, session }) {
     ${offline > 0 && html`<p>Replicas are missing for ${answer.ailing.map((/** @type {any} */ of, /** @type {number} */ at) => html`${at > 0 && ', '}<a href=${to(['topics', of.name], { tab: 'partitions' })}>${of.name}</a>`)}. <a href=${to(['brokers'])}>See the brokers</a></p>`}`;
 }
 
+/** "Ready" is said of the broker: it must not read as "all is well" above a consumer that is not. @param {{groups: any[]}} props */
+const Late = ({ groups }) => groups.length > 0 && html`<p class="lagging"><${State} kind="warn">Lagging: ${groups.map((of, at) => html`${at > 0 && ', '}
+  <a href=${to(['groups', of.name])}>“${of.name}”</a> (oldest unread record: ${span(of.waits_ms)})`)}</${State}></p>`;
+
 /** @param {{answer: any}} props */
 function Figures({ answer }) {
   const disks = disk(answer.brokers);
   const figures = [
-    ['Records a second', answer.rate == null ? '–' : short(answer.rate)],
+    ['Records/s', answer.rate == null ? '–' : short(answer.rate)],
     ['Records', short(answer.records)],
     ['Topics', number(answer.topic_count)],
     ['Partitions', number(answer.partitions)],
@@ -69,16 +73,16 @@ export function Overview({ session }) {
         <${Command} text=${`seq 3 | ottla produce hello${port}`} />
         <p class="dim">What arrives shows up here by itself.</p></section>`;
   }
-  return html`<${Trouble} problem=${problem} /><${Health} answer=${answer} session=${session} /><${Figures} answer=${answer} />
+  return html`<${Trouble} problem=${problem} /><${Health} answer=${answer} session=${session} /><${Late} groups=${answer.groups.filter(isLate)} /><${Figures} answer=${answer} />
     <div class="halves">
-      <section><h2>Groups <span class="dim">${answer.group_count > 0 && (answer.behind_count ? `${number(answer.behind_count)} behind` : 'none is behind')}</span></h2>
-        ${answer.groups.length ? html`<table><thead><tr><th scope="col">Group</th><th scope="col">State</th><th scope="col" class="more">Kind</th><th scope="col" class="right">Behind</th></tr></thead>
+      <section><h2>Groups <span class="dim">${answer.group_count > 0 && (answer.behind_count ? `${number(answer.behind_count)} with lag` : 'none has lag')}</span></h2>
+        ${answer.groups.length ? html`<table><thead><tr><th scope="col">Group</th><th scope="col">State</th><th scope="col" class="more">Kind</th><th scope="col" class="right">Lag</th></tr></thead>
           <tbody><${GroupRows} groups=${answer.groups} /></tbody></table>
           ${answer.group_count > answer.groups.length && html`<p class="pages"><a href=${to(['groups'], { sort: '-lag' })}>All ${number(answer.group_count)}</a></p>`}`
     : html`<p class="dim">No application reads yet. This one would:</p><${Command} text=${`ottla consume ${answer.topics[0]?.name ?? 'hello'} --group demo${port}`} />`}</section>
       <section><h2>Topics</h2>
         ${!answer.topic_count && html`<p class="dim">There is none any more.</p>`}
-        <table hidden=${!answer.topic_count}><thead><tr><th scope="col">Topic</th><th scope="col" class="right">Records</th><th scope="col" class="right">A second</th><th scope="col" class="right">Size</th><th scope="col" class="right more">Partitions</th><th scope="col" class="right more">Readers</th></tr></thead>
+        <table hidden=${!answer.topic_count}><thead><tr><th scope="col">Topic</th><th scope="col" class="right">Records</th><th scope="col" class="right">Records/s</th><th scope="col" class="right">Size</th><th scope="col" class="right more">Partitions</th><th scope="col" class="right more">Readers</th></tr></thead>
           <tbody><${TopicRows} topics=${answer.topics} /></tbody></table>
         ${answer.topic_count > answer.topics.length && html`<p class="pages"><a href=${to(['topics'])}>All ${number(answer.topic_count)}</a></p>`}</section>
     </div>`;

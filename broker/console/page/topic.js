@@ -77,12 +77,12 @@ export function Topic({ name, place, session }) {
     records: () => html`<${Records} topic=${of} params=${place.params} may=${session.may_change} />`,
     partitions: () => html`<${Partitions} of=${of} />`,
     settings: () => html`<${Settings} of=${of} may=${session.may_change} done=${again} />${session.may_change && html`<${Delete} name=${name} />`}`,
-    groups: () => (of.groups.length ? html`<table><thead><tr><th scope="col">Group</th><th scope="col">State</th><th scope="col" class="more">Kind</th><th scope="col" class="right">Behind here</th></tr></thead><tbody><${GroupRows} groups=${of.groups} /></tbody></table>${of.readers > of.groups.length && html`<p class="pages">${of.groups.length} of ${number(of.readers)} are shown. <a href=${to(['groups'])}>Find another one</a></p>`}`
+    groups: () => (of.groups.length ? html`<table><thead><tr><th scope="col">Group</th><th scope="col">State</th><th scope="col" class="more">Kind</th><th scope="col" class="right">Lag here</th></tr></thead><tbody><${GroupRows} groups=${of.groups} /></tbody></table>${of.readers > of.groups.length && html`<p class="pages">${of.groups.length} of ${number(of.readers)} are shown. <a href=${to(['groups'])}>Find another one</a></p>`}`
       : html`<p class="empty">No group has committed an offset here yet. One appears with its first commit.</p>`),
     send: () => html`<${Send} topic=${name} done=${again} />`,
   };
   return html`<div class="bar"><h1>${name}</h1>
-      ${of && html`<span class="dim">${count(of.records, 'record')}${of.bytes == null ? '' : `, ${bytes(of.bytes)}`}${of.rate ? `, ${short(of.rate)} a second` : ''}</span>`}</div>
+      ${of && html`<span class="dim">${count(of.records, 'record')}${of.bytes == null ? '' : `, ${bytes(of.bytes)}`}${of.rate ? `, ${short(of.rate)} records/s` : ''}</span>`}</div>
     <${Trouble} problem=${problem} />${!of && problem?.code === 'NOT_FOUND' && html`<p><a href=${to(['topics'], { find: name })}>Look for it among the topics</a></p>`}
     ${of && html`<nav class="tabs" aria-label=${name}>${tabs.map(([id, title]) => html`<a href=${to(['topics', name], id === 'records' ? {} : { tab: id })} aria-current=${id === tab ? 'page' : undefined}>${title}</a>`)}</nav>
       ${(pages[tab] ?? pages.records)()}`}`;

@@ -81,15 +81,29 @@ export const Search = ({ value, label }) => html`
   <input type="search" class="search" aria-label=${label} placeholder=${`${label}  /`} value=${value}
     onInput=${(/** @type {any} */ event) => change({ find: event.target.value, page: '' })} />`;
 
-/** How far behind, in records and time. @param {{lag: number | null, waits: number | null}} props */
+/** Lag in records, and the age of the oldest one. @param {{lag: number | null, waits: number | null}} props */
 export const Lag = ({ lag, waits }) => {
   if (lag == null) return html`<span class="dim">not counted</span>`;
   if (!lag) return html`<span class="dim">0</span>`;
-  return html`${number(lag)}${waits != null && html`<span class="dim"> · ${span(waits)}</span>`}`;
+  return html`${number(lag)}${waits != null && html`<span class="dim" title="The age of the oldest record that the group has not committed"> · oldest ${span(waits)}</span>`}`;
 };
 
 /** @param {string} state @returns {'good' | 'warn' | 'idle'} */
-export const groupState = (state) => ({ stable: 'good', empty: 'idle', dead: 'idle' }[state.toLowerCase()] ?? 'warn');
+const groupState = (state) => ({ stable: 'good', empty: 'idle', dead: 'idle' }[state.toLowerCase()] ?? 'warn');
+
+/** Clients commit every 5 s by themselves, Kafka Streams every 30 s: up to that an unread record is no sign of anything. */
+const LATE_MS = 35000;
+
+/** Whether a group, or a partition of it, has left a record unread for long. @param {{lag: number | null, waits_ms: number | null}} of @returns {boolean} */
+export const isLate = (of) => (of.lag ?? 0) > 0 && (of.waits_ms ?? 0) > LATE_MS;
+
+/** Kafka's state tells of members only, so it is not green where records are left unread. @param {{state: string, late: boolean}} props */
+export const GroupState = ({ state, late }) => (late
+  ? html`<${State} kind="warn">${state}, <b class="late">lagging</b></${State}>`
+  : html`<${State} kind=${groupState(state)}>${state}</${State}>`);
+
+/** Confirms a change. It is there before it has words, or a screen reader would not say them. @param {{says?: string}} props */
+export const Done = ({ says }) => html`<div role="status">${says && html`<p class="done">${says}</p>`}</div>`;
 
 /** A button that asks once more before it does something that cannot be taken back. @param {{says: string, sure: string, act: () => void}} props */
 export function Sure({ says, sure, act }) {

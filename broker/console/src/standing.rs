@@ -60,9 +60,9 @@ impl Standing {
     }
 }
 
-/// A member as people know it.
+/// A member as people know it; in quotes, or its name would blend into a sentence.
 pub(crate) fn reader_name(of: &Member) -> String {
-    format!("{} on {}", of.instance.as_ref().unwrap_or(&of.client), of.host)
+    format!("“{}” on {}", of.instance.as_ref().unwrap_or(&of.client), of.host)
 }
 
 /// Everything about the places of a group, the furthest behind first, and topics that it misses.

@@ -85,7 +85,7 @@ pub(crate) fn reasons(known: &Known<'_>) -> Vec<Reason> {
     }
     if behind.is_empty() {
         if all.is_empty() {
-            let says = "Nothing waits: the group has read everything.";
+            let says = "No lag: the group has read everything.";
             all.push(whole(Cause::UpToDate, says, "", None));
         }
         return all;
@@ -99,7 +99,7 @@ pub(crate) fn reasons(known: &Known<'_>) -> Vec<Reason> {
     }
     let state = known.state.to_lowercase();
     if state.contains("rebalance") || state == "assigning" || state == "reconciling" {
-        let says = "Partitions are being handed out anew; meanwhile nobody reads.";
+        let says = "The group is rebalancing; meanwhile nobody reads.";
         let cure = "This takes seconds. If it does not end, a member answers too late: look for one whose \
                     poll() takes longer than max.poll.interval.ms.";
         all.push(whole(Cause::Rebalancing, says, cure, last_commit));
@@ -108,7 +108,7 @@ pub(crate) fn reasons(known: &Known<'_>) -> Vec<Reason> {
     for standing in behind {
         by_cause.entry(cause_of(standing, known)).or_default().push(standing);
     }
-    all.extend(by_cause.into_iter().map(|(cause, places)| reason(cause, &places)));
+    all.extend(by_cause.into_iter().map(|(cause, places)| reason(cause, &places, known)));
     all
 }
 
@@ -116,12 +116,12 @@ fn missing(of: &Missing) -> Reason {
     let Missing { topic, reader, last_commit } = of;
     let (says, cure) = match last_commit {
         Some(_) => (
-            format!("The topic {topic} was deleted, and {reader} still wants to read it."),
-            "Make the topic again, or take its name out of the application.",
+            format!("The topic “{topic}” was deleted, and {reader} still wants to read it."),
+            "Create the topic again, or take its name out of the application.",
         ),
         None => (
-            format!("{reader} wants to read the topic {topic}, which does not exist."),
-            "Make the topic, or correct its name in the application.",
+            format!("{reader} wants to read the topic “{topic}”, which does not exist."),
+            "Create the topic, or correct its name in the application.",
         ),
     };
     Reason {
@@ -149,7 +149,7 @@ fn cause_of(of: &Standing, known: &Known<'_>) -> Cause {
     let long_ago = |time: Option<i64>| time.is_none_or(|time| known.now - time > STUCK_AFTER_MS);
     match of.reading {
         // A member that has just begun may do so twice. Whoever comes back to another record may be of
-        // another group, and nobody is to pass over what this one has not read; the mark of a transaction may
+        // another group, and nobody is to skip what this one has not read; the mark of a transaction may
         // stand before the record.
         Reading::Again(offset)
             if of.committed.is_none_or(|at| {
@@ -171,7 +171,7 @@ fn cause_of(of: &Standing, known: &Known<'_>) -> Cause {
 }
 
 /// Tells of the partition where most waits, and how many others are like it.
-fn reason(cause: Cause, places: &[&Standing]) -> Reason {
+fn reason(cause: Cause, places: &[&Standing], known: &Known<'_>) -> Reason {
     let worst = places.iter().max_by_key(|of| of.end - of.at());
     let (place, at) = worst.map_or_else(Default::default, |of| {
         let more = match places.len() - 1 {
@@ -183,17 +183,18 @@ fn reason(cause: Cause, places: &[&Standing]) -> Reason {
             Reading::Again(offset) if cause == Cause::Failing => offset,
             _ => of.at(),
         };
-        (format!("partition {} of {}{more}", of.place.1, of.place.0), at)
+        (format!("partition {} of “{}”{more}", of.place.1, of.place.0), at)
     });
     let reader = worst.and_then(|of| of.reader.as_deref()).unwrap_or("a member");
     let holder = worst.and_then(|of| of.holder.as_ref()).filter(|_| cause == Cause::Transaction);
     let (says, cure) = match holder {
         Some(Holder { name, .. }) => (
-            format!("The open transaction {name} holds back what comes after it on {place}."),
+            format!("The open transaction “{name}” holds back what comes after it on {place}."),
             "Its producer has to commit or abort it: if it is gone, abort it here.",
         ),
         None => words(cause, reader, &place, at),
     };
+    let cure = worst.and_then(|of| closer_cure(cause, of, known)).unwrap_or(cure);
     let is_at_record =
         matches!(cause, Cause::Failing | Cause::Hanging | Cause::Stuck | Cause::Unassigned);
     let since = match cause {
@@ -217,13 +218,31 @@ fn reason(cause: Cause, places: &[&Standing]) -> Reason {
     }
 }
 
+/// A cure that fits better than the one that [`words`] has for every case of a cause.
+fn closer_cure(cause: Cause, of: &Standing, known: &Known<'_>) -> Option<&'static str> {
+    let partitions = || known.standing.iter().filter(|other| other.place.0 == of.place.0).count();
+    match cause {
+        // A consumer beyond one for each partition would get nothing to read.
+        Cause::Slow if known.members.is_some_and(|members| partitions() > members) => Some(
+            "If the lag does not shrink, add consumers to the group, up to one for each partition, or \
+             process each record faster.",
+        ),
+        // Watching for longer would tell no more, so it is not promised.
+        Cause::Stuck if of.reading != Reading::Unknown => Some(
+            "Watching did not show whether the application fails on this record or hangs. It may have paused \
+             the partition, or retry the record without fetching it again: look into its log.",
+        ),
+        _ => None,
+    }
+}
+
 /// What is said where one member or partition is the cause.
 fn words(cause: Cause, reader: &str, place: &str, at: i64) -> (String, &'static str) {
     match cause {
         Cause::Failing => (
             format!("{reader} reads the record at offset {at} again and again, on {place}."),
-            "The application fails on this record: its log says why. Mend the application; or stop it, pass \
-             over the record, and start it again.",
+            "The application fails on this record: its log says why. First fix the application and \
+             restart it: then no record is lost.",
         ),
         Cause::Transaction => (
             format!("An open transaction holds back what comes after it on {place}."),
@@ -231,16 +250,17 @@ fn words(cause: Cause, reader: &str, place: &str, at: i64) -> (String, &'static 
         ),
         Cause::Hanging => (
             format!("{reader} got the record at offset {at} and never came back, on {place}."),
-            "The application is connected, but hangs on this record or no longer calls poll(): a thread dump \
-             shows where. Starting it anew hands the partition out again.",
+            "The application is connected, but hangs on this record or no longer calls poll(). First restart \
+             it: it gets this record again, and none is lost. A thread dump before that shows where it hangs.",
         ),
         Cause::Stuck => (
             format!("{reader} has {place} and gets no further than offset {at}."),
-            "The application fails on this record or hangs on it. In some seconds this page knows which.",
+            "The application fails on this record or hangs on it. This page watches it for up to ten \
+             seconds to tell which.",
         ),
         Cause::Deleted => (
             format!("Records that were not read yet have been deleted by retention on {place}."),
-            "The consumer goes on where auto.offset.reset says. Raise retention.ms if this must not happen.",
+            "The consumer continues where auto.offset.reset says. Raise retention.ms if this must not happen.",
         ),
         Cause::Unassigned => (
             format!("No member of the group reads {place}."),
@@ -252,9 +272,8 @@ fn words(cause: Cause, reader: &str, place: &str, at: i64) -> (String, &'static 
              records. With enable.auto.commit=false the application has to commit by itself.",
         ),
         _ => (
-            format!("{reader} reads {place} and gets on, but is behind."),
-            "If it stays behind, add consumers to the group, up to one for each partition, or make the work for \
-             a record shorter.",
+            format!("{reader} reads {place} and makes progress, but has lag."),
+            "If the lag does not shrink, process each record faster.",
         ),
     }
 }
@@ -343,10 +362,36 @@ mod tests {
         let [reason] = &reasons[..] else { panic!("{reasons:?}") };
         assert_eq!(
             reason.says,
-            "app-1 on 10.0.0.1 has partition 3 of orders and one more and gets no further than offset 12."
+            "app-1 on 10.0.0.1 has partition 3 of “orders” and one more and gets no further than offset 12."
         );
         assert_eq!(reason.look, Some(("orders".to_owned(), 3, "12".to_owned())));
         assert_eq!((reason.partitions, reason.since), (2, Some(8000)));
+    }
+
+    #[test]
+    fn more_consumers_are_advised_only_where_they_would_get_a_partition() {
+        let advises = |members, places: &[Standing]| {
+            let all = reasons(&Known { members, ..known("Stable", 0, places) });
+            assert_eq!(all[0].cause, Cause::Slow);
+            all[0].cure.contains("add consumers")
+        };
+        let two = [standing(0, 20), standing(1, 50)];
+        assert!(advises(Some(1), &two));
+        assert!(!advises(Some(2), &two));
+        assert!(!advises(Some(1), &two[..1]));
+        assert!(!advises(None, &two), "nobody says how many there are");
+    }
+
+    #[test]
+    fn an_answer_is_promised_only_while_the_page_watches() {
+        let promises = |reading| {
+            let places = [Standing { reading, moved: Some(1000), ..standing(0, 20) }];
+            let all = reasons(&known("Stable", 1, &places));
+            assert_eq!(all[0].cause, Cause::Stuck);
+            all[0].cure.contains("up to ten seconds")
+        };
+        assert!(promises(Reading::Unknown));
+        assert!(!promises(Reading::Once));
     }
 
     #[test]
@@ -355,7 +400,7 @@ mod tests {
         let places = [Standing { stable: Some(20), holder: Some(holder), ..standing(0, 20) }];
         let held = &reasons(&known("Stable", 1, &places))[0];
         assert_eq!((held.transaction.as_deref(), held.ends), (Some("transfer"), Some(65_000)));
-        assert!(held.says.contains("transaction transfer"), "{}", held.says);
+        assert!(held.says.contains("transaction “transfer”"), "{}", held.says);
         let gone = |last_commit| {
             let (topic, reader) = ("orders".to_owned(), "app-1".to_owned());
             let missing = [Missing { topic, reader, last_commit }];
@@ -365,8 +410,8 @@ mod tests {
         };
         assert_eq!(
             gone(Some(1)),
-            "The topic orders was deleted, and app-1 still wants to read it."
+            "The topic “orders” was deleted, and app-1 still wants to read it."
         );
-        assert_eq!(gone(None), "app-1 wants to read the topic orders, which does not exist.");
+        assert_eq!(gone(None), "app-1 wants to read the topic “orders”, which does not exist.");
     }
 }
