@@ -2,7 +2,7 @@
 
 Owns their side of ConsumerGroupHeartbeat. Never reads a record, or judges.
 """
-import asyncio, resource, struct, time, uuid
+import asyncio, random, resource, struct, time, uuid
 
 HEARTBEAT, VERSION = 68, 1
 FIND_COORDINATOR, FIND_VERSION = 10, 4
@@ -85,6 +85,8 @@ class Member:
         self.group, self.topic, self.id = group, topic, str(uuid.uuid4())
         self.epoch, self.owned, self.interval, self.has_to_tell = 0, set(), 5.0, True
         self.error = None
+        # Part of an interval by which the next heartbeat comes sooner, once.
+        self.sooner = 0.0
 
     def request(self):
         joins = self.epoch == 0
@@ -120,7 +122,8 @@ class Member:
                 of.tags()
             if owned != self.owned:
                 self.owned, self.has_to_tell = owned, True
-        return 0 if self.has_to_tell else self.interval
+        sooner, self.sooner = self.sooner, 0.0
+        return 0 if self.has_to_tell else self.interval * (1 - sooner)
 
     async def live(self, host, port):
         """One connection each, as clients have; what is new is confirmed at once."""
@@ -142,11 +145,18 @@ def is_stable(members, partitions):
         and not any(member.has_to_tell for member in members)
 
 
-async def start(bootstrap, groups, topic):
+def nothing_new(interval_ms: int) -> bytes:
+    """The frame that tells a member to stay as it is."""
+    body = struct.pack(">iBih", 1, 0, 0, 0) + text(None) + text(str(uuid.uuid4())) + struct.pack(">iibB", 1, interval_ms, -1, 0)
+    return struct.pack(">i", len(body)) + body
+
+
+async def start(bootstrap, groups, topic, is_broker=True):
     """Starts all members at once; `groups` has the number of members of each group by its name."""
     room_for(sum(groups.values()))
     host, port = bootstrap.split(",")[0].rsplit(":", 1)
-    await coordinated(host, int(port), next(iter(groups)))
+    if is_broker:
+        await coordinated(host, int(port), next(iter(groups)))
     members = {group: [Member(group, topic) for _ in range(count)] for group, count in groups.items()}
     lives = [asyncio.create_task(member.live(host, int(port))) for of in members.values() for member in of]
     return members, lives
@@ -162,6 +172,13 @@ async def until_stable(members, lives, partitions, limit):
             raise SystemExit(f"the groups are not stable after {time.monotonic() - began:.0f} s: {errors or (ended and ended.exception())}")
         await asyncio.sleep(0.01)
     return time.monotonic() - began
+
+
+def scatter(members: dict[str, list[Member]]) -> None:
+    """Has heartbeats come evenly, as those of programs do that did not start together."""
+    dice = random.Random(1)
+    for member in (member for of in members.values() for member in of):
+        member.sooner = dice.random()
 
 
 async def end(lives):

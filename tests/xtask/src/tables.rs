@@ -8,6 +8,7 @@ mod clients;
 mod cluster;
 mod console;
 mod engines;
+mod groups;
 mod perf;
 mod suites;
 
@@ -63,6 +64,7 @@ fn table(root: &Path, name: &str) -> Result<String> {
         "secure" => perf::secure(&results(root, "perf-secure.json")?),
         "ping" => perf::ping(&results(root, "perf-ping.json")?),
         "copies" => perf::copies(&results(root, "copies.json")?),
+        "groups" => groups::render(&results(root, "groups.json")?),
         "console" => console::render(&results(root, "console.json")?),
         "replicated" => cluster::replicated(
             &results(root, "cluster-load.json")?,
