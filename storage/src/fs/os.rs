@@ -43,6 +43,10 @@ pub struct OsFileSystem {
 
 /// A disk that several may sync: the flush thread, and a start that has many logs.
 #[derive(Debug)]
+#[cfg_attr(
+    not(target_os = "linux"),
+    expect(dead_code, reason = "only Linux syncs a disk as a whole")
+)]
 struct Disk {
     handle: fs::File,
     #[cfg(target_os = "linux")]
@@ -73,6 +77,7 @@ impl Disk {
         })
     }
 
+    #[cfg(target_os = "linux")]
     fn sync(&self, sync: impl FnOnce(&fs::File) -> io::Result<()>) -> io::Result<()> {
         // One at a time: the error goes to the first that asks, and concerns the others.
         let mut failed = self.failed.lock();
