@@ -11,6 +11,7 @@ mod taking;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join;
 use kafka_protocol::messages::ShareFetchResponse as Fields;
 use kafka_protocol::messages::share_fetch_request::FetchTopic;
 use kafka_protocol::messages::share_fetch_response::{
@@ -28,7 +29,7 @@ use super::wire;
 use crate::coordinators::sharing::sessions::{Begun, SessionPartition};
 use crate::coordinators::sharing::told_in_fetch;
 use crate::net::response::Bulk;
-use taking::Found;
+use taking::{Found, is_something};
 
 #[derive(Debug)]
 pub(crate) struct ShareFetch;
@@ -98,14 +99,19 @@ impl Fetching {
     }
 
     async fn run(self, said: Vec<Said>) -> Answer<ShareFetchResponse> {
-        let says_something = !said.is_empty();
         let (outcomes, found) = if self.partitions.is_empty() {
             (self.member.acknowledge(&self.ctx, said).await, Vec::new())
+        } else if said.is_empty() {
+            (Outcomes::new(), self.fetch(true).await)
         } else {
             // Old records are let go of first, though the answer waits for both. Whoever has said something
             // does not wait for records.
             let acknowledging = self.member.acknowledge(&self.ctx, said);
-            futures_util::future::join(acknowledging, self.fetch(!says_something)).await
+            let (outcomes, found) = join(acknowledging, self.fetch(false)).await;
+            // Its own may have filled the partition's locks until now: asking again would be a round trip
+            // more for each large batch.
+            let has_some = found.iter().any(is_something);
+            (outcomes, if has_some { found } else { self.fetch(false).await })
         };
         if self.member.ends() {
             self.member.part(&self.ctx);

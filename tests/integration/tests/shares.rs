@@ -170,6 +170,22 @@ async fn records_are_with_one_member_at_a_time() {
 }
 
 #[tokio::test]
+async fn who_accepts_all_that_may_be_locked_gets_more_with_the_same_answer() {
+    let cluster = TestCluster::builder().topic("t", 1).start().await.unwrap();
+    let at = cluster.bootstrap().to_owned();
+    begin_early(&at);
+    configure(&at, "share.partition.max.record.locks", "100");
+    let records: Vec<(&[u8], &[u8])> = vec![(b"k", b"v"); 100];
+    for _ in 0..2 {
+        cluster.produce("t", 0, &records).await.unwrap();
+    }
+    let mut member = Member::join(&at, "m");
+    assert_eq!(member.fetch(100, &[]), [(0, 99, 1)]);
+    assert_eq!(member.fetch(100, &[]), [], "no more may be locked");
+    assert_eq!(member.fetch(100, &[(0, 99, ACCEPT)]), [(100, 199, 1)]);
+}
+
+#[tokio::test]
 async fn a_moved_group_goes_on_there_after_members_that_said_no_goodbye() {
     let builder = TestCluster::builder().topic("t", 1).config("ottla.http.listener", "127.0.0.1:0");
     let cluster = builder.start().await.unwrap();

@@ -27,6 +27,11 @@ const MOMENT: Duration = Duration::from_millis(20);
 /// What one partition has for the member.
 pub(super) type Found = (SessionPartition, Result<Fetched, ErrorCode>);
 
+/// Whether it is worth an answer: records, or an error.
+pub(super) fn is_something(found: &Found) -> bool {
+    found.1.as_ref().map_or(true, |of| !of.acquired.is_empty())
+}
+
 /// A partition that the member reads, or why it cannot.
 type Place = (SessionPartition, Result<Opening, ErrorCode>);
 
@@ -55,8 +60,6 @@ impl Fetching {
         loop {
             let watch = Watch::for_bytes(self.bytes_min);
             let round = self.once(&places, &watch).await;
-            let is_something =
-                |of: &Found| of.1.as_ref().map_or(true, |of| !of.acquired.is_empty());
             if expired || round.found.iter().any(is_something) {
                 return round.found;
             }
