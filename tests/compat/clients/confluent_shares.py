@@ -15,6 +15,10 @@ def jobs(count: int, prefix: str = "job") -> list[str]:
     return [f"{prefix}-{number}" for number in range(count)]
 
 
+def text(record: Message) -> str:
+    return (record.value() or b"").decode()
+
+
 def send(topic: str, values: list[str]) -> None:
     producer = Producer({"bootstrap.servers": BOOTSTRAP, "batch.num.messages": 10})
     for value in values:
@@ -39,16 +43,16 @@ def worker(topic: str, group: str, mode: str = "explicit") -> ShareConsumer:
     return member
 
 
-def work(members: list[ShareConsumer], count: int, verdict: Callable[[Message], AcknowledgeType] | None) -> list[tuple[str, int]]:
+def work(members: list[ShareConsumer], count: int, verdict: Callable[[Message], AcknowledgeType] | None) -> list[tuple[str, int | None]]:
     """So many deliveries, each with its number. Without a verdict the client accepts by itself."""
-    got: list[tuple[str, int]] = []
+    got: list[tuple[str, int | None]] = []
     deadline = time.monotonic() + LIMIT
     while len(got) < count:
         assert time.monotonic() < deadline, f"{len(got)} of {count} deliveries came"
         for member in members:
             for record in member.poll(0.2):
                 assert record.error() is None, record.error()
-                got.append((record.value().decode(), record.delivery_count()))
+                got.append((text(record), record.delivery_count()))
                 if verdict:
                     member.acknowledge(record, verdict(record))
             same([error for error in member.commit_sync(LIMIT).values() if error], [], "errors of a commit")
@@ -72,9 +76,9 @@ def queue() -> None:
 
 def deliveries() -> None:
     topic, group = new_queue(1, ["good", "bad", "never"], {"share.delivery.count.limit": "3"})
-    verdicts = {b"good": AcknowledgeType.ACCEPT, b"bad": AcknowledgeType.REJECT, b"never": AcknowledgeType.RELEASE}
+    verdicts = {"good": AcknowledgeType.ACCEPT, "bad": AcknowledgeType.REJECT, "never": AcknowledgeType.RELEASE}
     with worker(topic, group) as member:
-        got = work([member], 5, lambda record: verdicts[record.value()])
+        got = work([member], 5, lambda record: verdicts[text(record)])
     same(Counter(got), Counter([("good", 1), ("bad", 1), ("never", 1), ("never", 2), ("never", 3)]), "deliveries")
     nothing_is_left(topic, group)
 
