@@ -516,12 +516,10 @@ def cluster(stage: Stage) -> None:
     page = stage.page(f"{broker.link}#/topics/spread")
     expect(page.locator("tbody tr")).to_have_count(6)
     page.goto(f"{broker.link}#/groups")
-    # A look that waited in vain for a coordinator lacks its groups' offsets, and the next one follows after up to 30 s.
-    next_look = 45_000
-    expect(page.locator("tbody tr")).to_have_count(4, timeout=next_look)
+    expect(page.locator("tbody tr")).to_have_count(4)
     for name in ("one", "two", "three", "four"):
         page.goto(f"{broker.link}#/groups/{name}")
-        expect(page.locator(".why")).to_contain_text("Nobody is connected", timeout=next_look)
+        expect(page.locator(".why")).to_contain_text("Nobody is connected")
         expect(rows(page, "spread").first).to_contain_text("ago")
     page.goto(f"{broker.link}#/brokers")
     expect(page.locator("tbody tr")).to_have_count(3)
