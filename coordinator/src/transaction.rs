@@ -32,10 +32,11 @@ mod reply;
 mod request;
 mod settings;
 mod shard;
+mod successors;
 
 pub use defects::Defect;
 pub use entry::{Partitions, TransactionState};
-pub use markers::{Letter, MarkerLedger, MarkerOutcome, Place, Whereabouts};
+pub use markers::{Letter, LetterId, MarkerLedger, MarkerOutcome, Place, Whereabouts};
 pub use queries::unknown_states;
 pub use reply::{
     DescribedTransaction, Grant, ListedTransaction, Reply, TransactionDetails, TransactionError,

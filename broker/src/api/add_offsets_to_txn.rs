@@ -42,6 +42,7 @@ impl ApiHandler for AddOffsetsToTxn {
             producer: Producer { id: ProducerId(request.producer_id.0), epoch },
             partitions: [(OFFSETS_TOPIC.into(), [partition].into())].into(),
             version: EndVersion::SameEpoch,
+            patience: ctx.services.configuration().broker.transactions.add_partitions_retry_max,
         };
         let transactions = &ctx.services.transactions;
         let answer =

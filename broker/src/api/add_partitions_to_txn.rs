@@ -4,6 +4,8 @@
 //! write to, all or none; from v4 on brokers ask for several transactions at once, whether partitions
 //! belong to them (`verifyOnly`) or that they may (KIP-890).
 //! Differences from Apache Kafka: a request without transactions is answered, where Kafka never answers.
+//! While the producer's last transaction ends, the answer waits for that, and is CONCURRENT_TRANSACTIONS only
+//! after `add.partitions.to.txn.retry.backoff.max.ms`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -114,7 +116,10 @@ impl Asked {
         } else {
             let new_epoch = ctx.version >= BROKERS_FROM;
             let version = if new_epoch { EndVersion::NewEpoch } else { EndVersion::SameEpoch };
-            let request = AddPartitionsRequest { transactional_id, producer, partitions, version };
+            let patience =
+                ctx.services.configuration().broker.transactions.add_partitions_retry_max;
+            let request =
+                AddPartitionsRequest { transactional_id, producer, partitions, version, patience };
             Some(service.submit(&id, ctx.now, |token| Input::AddPartitions(token, request)))
         };
         Self { version: ctx.version, id, topics, impossible, answer }

@@ -8,13 +8,32 @@ use std::sync::Arc;
 use ottla_protocol::model::Now;
 
 use super::entry::{Transaction, TransactionState};
-use super::reply::{Grant, TransactionError};
+use super::reply::{Grant, Reply, TransactionError};
 use super::request::{AddPartitionsRequest, VerifyRequest};
 use super::shard::{TransactionEffects, TransactionShard};
-use crate::shard::Producer;
+use crate::shard::{Producer, ReplyToken};
 
 impl TransactionShard {
+    /// Answers at once, unless the producer's last transaction has to end first.
     pub(super) fn on_add_partitions(
+        &mut self,
+        now: Now,
+        (token, request): (ReplyToken, AddPartitionsRequest),
+        effects: &mut TransactionEffects,
+    ) {
+        let id = &request.transactional_id;
+        let is_next = |last: &Transaction| {
+            last.state.is_ending() && last.producer_after() == request.producer
+        };
+        let may_wait = !request.patience.is_zero() && self.successors.has_room(id);
+        if may_wait && self.transactions.get(id).is_some_and(is_next) {
+            return self.successors.add(now.mono, token, request);
+        }
+        let result = self.add_partitions(now, request, effects);
+        effects.reply(token, Reply::AddPartitions(result));
+    }
+
+    fn add_partitions(
         &mut self,
         now: Now,
         request: AddPartitionsRequest,

@@ -94,6 +94,9 @@ impl TransactionShard {
             {
                 transaction.complete(now);
                 self.store(id, effects);
+                for next in self.successors.take(id) {
+                    self.on_add_partitions(now, next, effects);
+                }
             }
             // An order that was given twice was carried out twice.
             _ => {}

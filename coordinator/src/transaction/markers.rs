@@ -15,6 +15,10 @@ use super::request::MarkersOrder;
 /// Metadata may lag behind whoever wrote to a partition: one that is not there for so long is gone.
 const GONE_AFTER: Duration = Duration::from_secs(1);
 
+/// Letters that may be under way to one broker. With a single one a marker would wait for the sync of the
+/// letter before it, and then for its own.
+const LETTERS_MAX: usize = 8;
+
 /// The shard that gave an order, and its epoch.
 pub type Place = (i32, LeaderEpoch);
 /// A partition that is to hear of the end of a producer's transaction.
@@ -42,6 +46,14 @@ pub enum MarkerOutcome {
 /// Ends of transactions on their way to the partitions of one leader, with the epoch of the coordinator.
 pub type Letter = Vec<(LeaderEpoch, MarkersOrder)>;
 
+/// A letter that is under way.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct LetterId {
+    /// Whom it is for.
+    pub node: NodeId,
+    number: u64,
+}
+
 /// The orders of all shards of a broker.
 #[derive(Debug, Default)]
 pub struct MarkerLedger {
@@ -51,7 +63,8 @@ pub struct MarkerLedger {
     put_off: BTreeSet<Marker>,
     missing_since: BTreeMap<TopicPartition, MonoTime>,
     outgoing: BTreeMap<NodeId, BTreeSet<Marker>>,
-    under_way: BTreeMap<NodeId, BTreeSet<Marker>>,
+    under_way: BTreeMap<LetterId, BTreeSet<Marker>>,
+    letters_sent: u64,
 }
 
 #[derive(Debug)]
@@ -106,16 +119,20 @@ impl MarkerLedger {
         }
     }
 
-    /// What can be sent now: to brokers that have nothing under way.
-    pub fn letters(&mut self) -> Vec<(NodeId, Letter)> {
-        let idle = |node: &NodeId| !self.under_way.contains_key(node);
-        let nodes: Vec<NodeId> = self.outgoing.keys().copied().filter(idle).collect();
+    /// What can be sent now: to brokers that have not too much under way.
+    pub fn letters(&mut self) -> Vec<(LetterId, Letter)> {
+        let has_room = |node: &NodeId| {
+            self.under_way.keys().filter(|letter| letter.node == *node).count() < LETTERS_MAX
+        };
+        let nodes: Vec<NodeId> = self.outgoing.keys().copied().filter(has_room).collect();
         let mut letters = Vec::with_capacity(nodes.len());
         for node in nodes {
             let markers = self.outgoing.remove(&node).unwrap_or_default();
             if !markers.is_empty() {
-                letters.push((node, self.letter(&markers)));
-                self.under_way.insert(node, markers);
+                self.letters_sent += 1;
+                let id = LetterId { node, number: self.letters_sent };
+                letters.push((id, self.letter(&markers)));
+                self.under_way.insert(id, markers);
             }
         }
         letters
@@ -138,12 +155,12 @@ impl MarkerLedger {
     /// A broker says what became of its markers. What it does not mention is sent again.
     pub fn on_answer(
         &mut self,
-        node: NodeId,
+        letter: LetterId,
         outcomes: impl IntoIterator<Item = (ProducerId, TopicPartition, MarkerOutcome)>,
     ) {
         for (id, partition, outcome) in outcomes {
             let told = (id, partition);
-            let asked = self.under_way.get_mut(&node).filter(|_| outcome != MarkerOutcome::Again);
+            let asked = self.under_way.get_mut(&letter).filter(|_| outcome != MarkerOutcome::Again);
             // An answer to an order that was given anew since counts for nothing.
             let counts = asked.is_some_and(|asked| asked.remove(&told));
             match outcome {
@@ -152,12 +169,12 @@ impl MarkerLedger {
                 _ => {}
             }
         }
-        self.on_silence(node);
+        self.on_silence(letter);
     }
 
     /// No answer: what was asked may have been done, and bears to be repeated.
-    pub fn on_silence(&mut self, node: NodeId) {
-        self.put_off.extend(self.under_way.remove(&node).unwrap_or_default());
+    pub fn on_silence(&mut self, letter: LetterId) {
+        self.put_off.extend(self.under_way.remove(&letter).unwrap_or_default());
     }
 
     /// How many markers wait for [`Self::try_again`].

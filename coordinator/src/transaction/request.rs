@@ -45,6 +45,8 @@ pub struct AddPartitionsRequest {
     pub partitions: Partitions,
     /// How the producer will end the transaction, as far as the request tells.
     pub version: EndVersion,
+    /// How long it may wait for the markers of the producer's last transaction.
+    pub patience: Duration,
 }
 
 /// Whether partitions belong to the open transaction: asked by their leaders.

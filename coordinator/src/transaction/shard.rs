@@ -13,6 +13,7 @@ use super::record;
 use super::reply::{Reply, TransactionError};
 use super::request::{Input, Order};
 use super::settings::TransactionSettings;
+use super::successors::Successors;
 use crate::fields::RecordError;
 use crate::shard::{Effects, ReplayRecord, Shard, TransactionMarker};
 
@@ -25,6 +26,7 @@ pub struct TransactionShard {
     pub(super) transactions: BTreeMap<Arc<str>, Transaction>,
     /// Those that may run into their timeout.
     ongoing: BTreeSet<Arc<str>>,
+    pub(super) successors: Successors,
     /// `None` while records are replayed.
     next_timeout_check: Option<MonoTime>,
     next_expiration_check: Option<MonoTime>,
@@ -38,6 +40,7 @@ impl TransactionShard {
             settings,
             transactions: BTreeMap::new(),
             ongoing: BTreeSet::new(),
+            successors: Successors::default(),
             next_timeout_check: None,
             next_expiration_check: None,
         }
@@ -60,6 +63,10 @@ impl TransactionShard {
             if ongoing != self.ongoing.contains(id) {
                 return Err(format!("transactional id {id}: its timeout is not watched"));
             }
+        }
+        let ends = |id: &Arc<str>| self.transactions.get(id).is_some_and(|of| of.state.is_ending());
+        if let Some(id) = self.successors.ids().find(|id| !ends(id)) {
+            return Err(format!("transactional id {id}: somebody waits for an end that is over"));
         }
         match self.ongoing.iter().find(|id| !self.transactions.contains_key(*id)) {
             Some(id) => Err(format!("transactional id {id} is watched and does not exist")),
@@ -85,6 +92,10 @@ impl TransactionShard {
     }
 
     fn fire(&mut self, now: Now, effects: &mut TransactionEffects) {
+        for token in self.successors.take_late(now.mono) {
+            let still_ends = Err(TransactionError::ConcurrentTransactions);
+            effects.reply(token, Reply::AddPartitions(still_ends));
+        }
         let due = |at: Option<MonoTime>| at.is_some_and(|at| at <= now.mono);
         if due(self.next_timeout_check) {
             self.next_timeout_check = Some(now.mono.plus(self.settings.timeout_check_interval));
@@ -116,8 +127,7 @@ impl TransactionShard {
                 effects.reply(token, Reply::Init(result));
             }
             Input::AddPartitions(token, request) => {
-                let result = self.on_add_partitions(now, request, effects);
-                effects.reply(token, Reply::AddPartitions(result));
+                self.on_add_partitions(now, (token, request), effects);
             }
             Input::Verify(token, request) => {
                 effects.reply(token, Reply::Verify(self.on_verify(&request)));
@@ -187,15 +197,15 @@ impl Shard for TransactionShard {
     fn deadline(&self) -> Option<MonoTime> {
         let timeout = self.next_timeout_check.filter(|_| !self.ongoing.is_empty());
         let expiration = self.next_expiration_check.filter(|_| !self.transactions.is_empty());
-        match (timeout, expiration) {
-            (Some(timeout), Some(expiration)) => Some(timeout.min(expiration)),
-            (timeout, expiration) => timeout.or(expiration),
-        }
+        [timeout, expiration, self.successors.deadline()].into_iter().flatten().min()
     }
 
-    /// Every request is answered in its own step.
     fn unload(self) -> TransactionEffects {
-        TransactionEffects::default()
+        let mut effects = TransactionEffects::default();
+        for token in self.successors.into_tokens() {
+            effects.reply(token, Reply::AddPartitions(Err(TransactionError::NotCoordinator)));
+        }
+        effects
     }
 
     fn shows_state(input: &Input) -> bool {

@@ -6,7 +6,7 @@
 
 use ottla_differential::batch::Batch;
 use ottla_harness::TestCluster;
-use ottla_integration::{ask, logged, until};
+use ottla_integration::{Client, ask, logged, until};
 use serde_json::{Value, json};
 
 const PRODUCE: i16 = 0;
@@ -166,6 +166,39 @@ fn offsets_and_records_appear_with_their_transaction() {
     };
     until("the last note", || (list("cop.*") == 1).then_some(()));
     assert_eq!(list("cop"), 0);
+}
+
+/// Kafka answers CONCURRENT_TRANSACTIONS, after which librdkafka and Java's client pause for 20 ms.
+#[test]
+fn a_transaction_waits_for_the_end_of_the_one_before() {
+    logged();
+    let builder =
+        TestCluster::builder().config("add.partitions.to.txn.retry.backoff.max.ms", "20000");
+    let cluster = builder.topic("t", 1).start_blocking().unwrap();
+    let at = cluster.bootstrap();
+    coordinator(at, TRANSACTIONS, ID);
+    let (id, epoch) = init(at);
+    let add = json!({
+        "V3AndBelowTransactionalId": ID, "V3AndBelowProducerId": id, "V3AndBelowProducerEpoch": epoch,
+        "V3AndBelowTopics": [{"Name": "t", "Partitions": [0]}],
+    });
+    let end =
+        json!({"TransactionalId": ID, "ProducerId": id, "ProducerEpoch": epoch, "Committed": true});
+    let mut door = Client::open(at);
+    assert_eq!(added(&ask(at, ADD_PARTITIONS_TO_TXN, 3, &add)), NONE);
+    for _ in 0..20 {
+        // Behind each other, so that the second is there before any marker.
+        let sent = (door.send(END_TXN, 3, &end), door.send(ADD_PARTITIONS_TO_TXN, 3, &add));
+        let ended = door.receive(END_TXN, 3, sent.0);
+        let begun = door.receive(ADD_PARTITIONS_TO_TXN, 3, sent.1);
+        assert_eq!((ended["ErrorCode"].as_i64(), added(&begun)), (Some(NONE), NONE));
+    }
+    assert_eq!(state(at)["TransactionState"], "Ongoing");
+}
+
+fn added(told: &Value) -> i64 {
+    let topic = &told["ResultsByTopicV3AndBelow"][0];
+    topic["ResultsByPartition"][0]["PartitionErrorCode"].as_i64().unwrap()
 }
 
 /// With the setting, only clients that add partitions themselves are not asked about.

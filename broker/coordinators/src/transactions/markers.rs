@@ -1,8 +1,8 @@
 //! Tells the leaders of partitions how transactions ended (Kafka's `TransactionMarkerChannelManager`).
 //!
 //! Owns: which partition still has to hear of which end, and who is asked when. Never: decides an end, or
-//! gives one up: a transaction is complete once every partition has its marker or is gone. One request is
-//! under way to a broker at a time; what comes meanwhile goes with the next.
+//! gives one up: a transaction is complete once every partition has its marker or is gone. A few requests
+//! are under way to a broker at a time; what comes meanwhile goes with the next.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,8 @@ use ottla_broker_cluster::leaders::Leaders;
 use ottla_broker_cluster::requests::{BrokerRequests, Unanswered};
 use ottla_coordinator::shard::TransactionResult;
 use ottla_coordinator::transaction::{
-    EndVersion, Input, Letter, MarkerLedger, MarkerOutcome, MarkersOrder, Order, Whereabouts,
+    EndVersion, Input, Letter, LetterId, MarkerLedger, MarkerOutcome, MarkersOrder, Order,
+    Whereabouts,
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::stop::Stopping;
@@ -27,7 +28,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
     WritableTxnMarker, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, ProducerId, TopicPartition};
+use ottla_protocol::model::{LeaderEpoch, MonoTime, ProducerId, TopicPartition};
 use tokio::sync::mpsc;
 
 use super::TransactionService;
@@ -40,7 +41,7 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 /// After a leader has moved, or did not answer.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-type Told = (NodeId, Result<WriteTxnMarkersResponse, Unanswered>);
+type Told = (LetterId, Result<WriteTxnMarkersResponse, Unanswered>);
 
 /// Carries out what the shards of transactions order.
 #[derive(Debug)]
@@ -60,12 +61,12 @@ impl Markers {
         let mut again: Option<MonoTime> = None;
         loop {
             ledger.address(|partition| self.whereabouts(partition), self.clock.now().mono);
-            for (node, letter) in ledger.letters() {
+            for (id, letter) in ledger.letters() {
                 let request = request(&letter);
                 let requests = &self.requests;
                 asked.push(async move {
-                    let answer = requests.ask(node, VERSION, &request, ANSWERED_WITHIN);
-                    (node, answer.await)
+                    let answer = requests.ask(id.node, VERSION, &request, ANSWERED_WITHIN);
+                    (id, answer.await)
                 });
             }
             self.complete(&mut ledger);
@@ -82,7 +83,7 @@ impl Markers {
             tokio::select! {
                 biased;
                 () = stopping.stopped() => return,
-                Some((node, answer)) = asked.next() => on_answer(&mut ledger, (node, answer)),
+                Some(told) = asked.next() => on_answer(&mut ledger, told),
                 order = orders.recv() => match order {
                     Some(order) => take(&mut ledger, order, &mut orders),
                     None => return,
@@ -133,12 +134,12 @@ fn take(
     }
 }
 
-fn on_answer(ledger: &mut MarkerLedger, (node, answer): Told) {
+fn on_answer(ledger: &mut MarkerLedger, (letter, answer): Told) {
     match answer {
-        Ok(response) => ledger.on_answer(node, outcomes(&response)),
+        Ok(response) => ledger.on_answer(letter, outcomes(&response)),
         Err(error) => {
-            tracing::debug!(%node, %error, "transaction markers are sent again");
-            ledger.on_silence(node);
+            tracing::debug!(node = %letter.node, %error, "transaction markers are sent again");
+            ledger.on_silence(letter);
         }
     }
 }

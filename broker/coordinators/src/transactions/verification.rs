@@ -28,8 +28,8 @@ use ottla_storage::Question;
 
 /// The first version in which every error of a transaction has its own code (KIP-890).
 const VERSION: i16 = 5;
-/// The first pause while a transaction's markers are written, which takes a few syncs; each further one is
-/// twice as long, up to `add.partitions.to.txn.retry.backoff.ms`.
+/// The first pause where a coordinator does not itself wait for the markers of the last transaction, as those
+/// of older releases; each further one is twice as long, up to `add.partitions.to.txn.retry.backoff.ms`.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 /// For the coordinator's answer, which may have to be written first (Kafka's `request.timeout.ms`).
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
@@ -112,6 +112,7 @@ impl PartitionVerification {
         read(response)
     }
 
+    /// The leader of the id's partition of `__transaction_state`.
     fn coordinator(&self, transactional_id: &str) -> Option<NodeId> {
         let image = self.leaders.image();
         let topic = image.topic(TRANSACTION_STATE)?;
@@ -158,7 +159,6 @@ fn read(response: AddPartitionsToTxnResponse) -> Result<Refused, ErrorCode> {
     Ok(refused)
 }
 
-/// The broker that coordinates a transactional id: the leader of its partition of `__transaction_state`.
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,4 +5,5 @@ mod ending;
 mod records;
 mod simulation;
 mod starting;
+mod succeeding;
 mod waiting;

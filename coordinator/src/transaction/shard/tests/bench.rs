@@ -17,6 +17,7 @@ use crate::transaction::{
 
 pub(super) const ID: &str = "copier";
 pub(super) const TIMEOUT_MS: i32 = 60_000;
+pub(super) const PATIENCE: Duration = Duration::from_millis(100);
 const WALL_START: i64 = 1_700_000_000_000;
 
 /// Runs a shard and checks, after each step, its invariants and that its records make the same.
@@ -25,6 +26,8 @@ pub(super) struct Bench {
     pub(super) settings: TransactionSettings,
     pub(super) log: Vec<ShardRecord>,
     pub(super) orders: Vec<MarkersOrder>,
+    /// Replies that came in a later step than their request.
+    pub(super) late: Vec<(ReplyToken, Reply)>,
     clock: Duration,
     next: u64,
     fresh: i64,
@@ -41,6 +44,7 @@ impl Bench {
             settings,
             log: Vec::new(),
             orders: Vec::new(),
+            late: Vec::new(),
             clock: Duration::ZERO,
             next: 0,
             fresh: 999,
@@ -84,7 +88,8 @@ impl Bench {
             self.clock = self.clock.max(at.since_start());
             let now = self.now();
             let effects = self.shard.tick(now);
-            self.take(effects);
+            let replies = self.take(effects);
+            self.late.extend(replies);
             assert!(self.shard.deadline().is_none_or(|next| next > at), "time stands still");
         }
         self.clock = end;
@@ -106,7 +111,8 @@ impl Bench {
             let now = self.now();
             let input = Input::MarkersWritten { transactional_id, producer };
             let effects = self.shard.step(now, input);
-            assert!(self.take(effects).is_empty());
+            let replies = self.take(effects);
+            self.late.extend(replies);
         }
     }
 
@@ -143,11 +149,30 @@ impl Bench {
             producer,
             partitions: partitions(&[(topic, &[partition])]),
             version: EndVersion::NewEpoch,
+            patience: Duration::ZERO,
         };
         match self.ask(|token| Input::AddPartitions(token, request)) {
             Reply::AddPartitions(result) => result,
             other => panic!("answered {other:?}"),
         }
+    }
+
+    /// Adds a partition of `t` with [`PATIENCE`]; gives the token, and the reply if there is one at once.
+    pub(super) fn add_patiently(
+        &mut self,
+        producer: Producer,
+        partition: i32,
+    ) -> (ReplyToken, Option<Reply>) {
+        let request = AddPartitionsRequest {
+            transactional_id: ID.into(),
+            producer,
+            partitions: partitions(&[("t", &[partition])]),
+            version: EndVersion::NewEpoch,
+            patience: PATIENCE,
+        };
+        let (token, now) = (self.token(), self.now());
+        let effects = self.shard.step(now, Input::AddPartitions(token, request));
+        (token, self.take(effects).pop().map(|(_, reply)| reply))
     }
 
     /// EndTxn v5.

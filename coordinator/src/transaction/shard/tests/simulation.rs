@@ -256,6 +256,7 @@ impl World {
                     producer: write.producer,
                     partitions: [(Arc::from("t"), [write.partition as i32].into())].into(),
                     version: self.clients[sender.client].version,
+                    patience: Duration::from_millis(100 * self.random.below(2) as u64),
                 };
                 let waiting = Waiting::Leader(sender, write, markers);
                 self.ask(waiting, |token| Input::AddPartitions(token, request))
