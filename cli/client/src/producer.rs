@@ -22,7 +22,7 @@ use crate::Client;
 use crate::error::ClientError;
 use crate::offsets::Partition;
 use crate::partitioner::partition_of;
-use sending::{Batch, Outcome, Sender};
+use sending::{Batch, Leaders, Outcome, Sender};
 use transaction::Transaction;
 
 /// When a broker acknowledges.
@@ -172,6 +172,7 @@ pub struct Producer {
     /// Of all open batches together.
     open_bytes: usize,
     sending: Option<JoinHandle<(Outcome, Result<(), ProduceError>)>>,
+    leaders: Option<Leaders>,
     in_flight: Vec<InFlight>,
     sent: BTreeMap<Partition, Sent>,
     /// What `sent` was at the last commit.
@@ -201,6 +202,7 @@ impl Producer {
             topics: BTreeMap::new(),
             open_bytes: 0,
             sending: None,
+            leaders: None,
             in_flight: Vec::new(),
             sent: BTreeMap::new(),
             committed: BTreeMap::new(),
@@ -300,7 +302,7 @@ impl Producer {
             request_bytes: self.settings.request_bytes,
             transaction: self.transaction.as_ref().map(Transaction::terms),
         };
-        self.sending = Some(tokio::spawn(sender.send(ready)));
+        self.sending = Some(tokio::spawn(sender.send(ready, self.leaders.take())));
         Ok(())
     }
 
@@ -399,6 +401,7 @@ impl Producer {
         });
         self.sending = None;
         self.broken |= ended.is_err();
+        self.leaders = outcome.leaders;
         for (topic, partitions) in outcome.partitions {
             self.grow(&topic, partitions);
         }

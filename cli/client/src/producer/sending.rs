@@ -14,15 +14,19 @@ use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, TopicName,
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
 use ottla_protocol::records::{self, BatchBuilder, increment_sequence};
+use tokio::time::Instant;
 
 use super::{Acks, Identity, ProduceError};
 use crate::error::ClientError;
+use crate::metadata::ClusterView;
 use crate::offsets::Partition;
 use crate::wait::Deadline;
 use crate::{Client, Lane, text};
 
 /// What one batch may expand to.
 const EXPANDED_MAX: usize = 1 << 30;
+/// How long leaders are believed that refuse nothing; so long it takes to notice that a topic has grown.
+const BELIEVED_FOR: Duration = Duration::from_secs(1);
 
 /// A batch that is ready to be sent.
 #[derive(Clone, Debug)]
@@ -39,6 +43,15 @@ pub(super) struct Outcome {
     pub(super) partitions: BTreeMap<String, usize>,
     /// A topic takes smaller batches only.
     pub(super) was_split: bool,
+    /// For the next batches.
+    pub(super) leaders: Option<Leaders>,
+}
+
+/// What the metadata said a moment ago. Whoever is refused asks anew.
+#[derive(Debug)]
+pub(super) struct Leaders {
+    view: ClusterView,
+    asked_at: Instant,
 }
 
 /// What a partition has got.
@@ -100,8 +113,14 @@ impl Acks {
 impl Sender {
     /// Sends batches until each is acknowledged, or one of them is refused. What was written by then is
     /// told either way.
-    pub(super) async fn send(self, ready: Vec<Batch>) -> (Outcome, Result<(), ProduceError>) {
-        let mut outcome = Outcome::default();
+    pub(super) async fn send(
+        self,
+        ready: Vec<Batch>,
+        leaders: Option<Leaders>,
+    ) -> (Outcome, Result<(), ProduceError>) {
+        // Without acknowledgements nobody would say that a leader has moved.
+        let leaders = leaders.filter(|_| self.acks != Acks::None);
+        let mut outcome = Outcome { leaders, ..Outcome::default() };
         let ended = self.deliver(ready, &mut outcome).await;
         (outcome, ended)
     }
@@ -150,6 +169,7 @@ impl Sender {
                 // The next parts of what had to be split.
                 continue;
             }
+            outcome.leaders = None;
             if !deadline.pause().await {
                 let what = format!("a leader of {}", ready[0].partition.0);
                 let late = ClientError::TimedOut { what, after: endurance };
@@ -166,7 +186,18 @@ impl Sender {
     ) -> Result<BTreeMap<i32, Vec<Batch>>, ClientError> {
         let mut topics: Vec<&str> = ready.iter().map(|batch| batch.partition.0.as_str()).collect();
         topics.dedup();
-        let view = self.client.metadata(Some(&topics)).await?;
+        let is_of_use = |known: &Leaders| {
+            known.asked_at.elapsed() < BELIEVED_FOR
+                && topics.iter().all(|topic| known.view.topic(topic).is_some())
+        };
+        let leaders = match outcome.leaders.take().filter(is_of_use) {
+            Some(known) => known,
+            None => {
+                let asked_at = Instant::now();
+                Leaders { view: self.client.metadata(Some(&topics)).await?, asked_at }
+            }
+        };
+        let view = &outcome.leaders.insert(leaders).view;
         let mut by_leader: BTreeMap<i32, Vec<Batch>> = BTreeMap::new();
         let mut under_way = BTreeSet::new();
         for batch in ready.iter().filter(|batch| under_way.insert(&batch.partition)) {
