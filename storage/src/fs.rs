@@ -151,6 +151,16 @@ pub trait File: Send + Sync + fmt::Debug {
         let _ = position;
         Ok(())
     }
+    /// Takes room on the disk for the first `len` bytes, without a change of length: writing them then costs
+    /// a quarter less. A hint: where nobody can, nothing happens.
+    ///
+    /// # Errors
+    ///
+    /// There is no room.
+    fn reserve(&self, len: u64) -> io::Result<()> {
+        let _ = len;
+        Ok(())
+    }
     /// The bytes from `position` on: `len` of them, fewer only at the end of the file. Memory files
     /// hand out slices of what they hold; the others read into a new buffer.
     fn read_bytes_at(&self, position: u64, len: usize) -> io::Result<Bytes> {

@@ -8,21 +8,22 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::aws::AmazonS3;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
-use object_store::{Error, ObjectStoreExt as _, PutMode, PutPayload};
+use object_store::{Error, GetOptions, ObjectStoreExt as _, PutMode, PutPayload};
 use ottla_platform::host::Host;
 use ottla_protocol::model::Timestamp;
 use tokio::sync::Semaphore;
 
 use crate::explain::{explain, explain_io};
-use crate::http::Way;
+use crate::http::{Way, WhileItComes};
 use crate::place::Place;
 use crate::upload::{Cut, Failure, PARTS_AT_ONCE, Upload, part_bytes, room};
 use crate::{
-    FOUND_MAX, Found, KeyRing, ObjectStore, PART_BYTES_MAX, Parts, SMALL_BYTES_MAX, StoreError,
-    folder, unfinished,
+    FOUND_MAX, Flow, Found, KeyRing, ObjectStore, PART_BYTES_MAX, Parts, SMALL_BYTES_MAX,
+    StoreError, at_once, folder, unfinished,
 };
 
 /// What each kind of store does in its own way.
@@ -176,6 +177,19 @@ impl ObjectStore for Cloud {
             return Err(StoreError::too_long(name, range.end - range.start));
         }
         self.objects.get_range(&self.path(name)?, range).await.map_err(self.told(name))
+    }
+
+    async fn flow<'a>(&'a self, name: &'a str, range: Range<u64>) -> Result<Flow<'a>, StoreError> {
+        let bytes = range.end.saturating_sub(range.start);
+        // A folder would give it in portions of 8 KiB, each by a way to the disk's threads.
+        if !(1..=PART_BYTES_MAX).contains(&bytes) || matches!(self.own, Own::Folder(..)) {
+            return self.get(name, range).await.map(at_once);
+        }
+        let mut options = GetOptions::new().with_range(Some(range));
+        options.extensions.insert(WhileItComes);
+        let object = self.objects.get_opts(&self.path(name)?, options).await;
+        let portions = object.map_err(self.told(name))?.into_stream();
+        Ok(portions.map_err(move |error| self.told(name)(error)).boxed())
     }
 
     async fn get_small(&self, name: &str) -> Result<Bytes, StoreError> {

@@ -1,30 +1,31 @@
 //! The way to a server of objects: hyper, over the sockets and the TLS that the broker has.
 //!
 //! Owns: connections that are used again, limits on time and bytes, and who is never asked. Never: tries
-//! again, or knows what is asked for. Invariants: an answer is whole when it is given on; no metadata
-//! address of a cloud is contacted unless a setting asks for the machine's role.
-
-mod spares;
+//! again, or knows what is asked for. Invariants: an answer is whole when it is given on, unless it is
+//! wanted [`WhileItComes`]; no metadata address of a cloud is contacted unless a setting asks for the
+//! machine's role.
 
 use std::collections::HashMap;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::poll;
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use http_body_util::BodyExt as _;
 use hyper::Uri;
-use hyper::body::{Body as _, Incoming};
+use hyper::body::{Body, Frame, Incoming};
 use hyper::client::conn::http1::{self, Connection, SendRequest};
 use hyper::header::{HOST, HeaderValue, USER_AGENT};
 use hyper_util::rt::TokioIo;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
-    HttpResponse, HttpService,
+    HttpResponse, HttpResponseBody, HttpService,
 };
 use ottla_gate::Machine;
 use ottla_gate::tls::TlsClient;
@@ -34,7 +35,6 @@ use parking_lot::Mutex;
 
 use crate::SMALL_BYTES_MAX;
 use crate::refusal::Refusal;
-use spares::{Share, Spares};
 
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// Until an answer begins, and between two pieces of it. What is sent gets more time.
@@ -58,7 +58,74 @@ struct Shared {
     asks_for_role: bool,
     /// By `host:port`, the last one used behind the others.
     idle: Mutex<HashMap<String, Vec<Idle>>>,
-    spares: Spares,
+}
+
+/// Marks a request whose answer is given on in the portions in which it comes, unless it is a refusal.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WhileItComes;
+
+/// An answer of which the head has come.
+struct Answer {
+    way: Way,
+    dialed: String,
+    /// Goes back with the last byte.
+    link: Option<Link>,
+    body: Incoming,
+    came: u64,
+}
+
+impl Answer {
+    /// What comes next; `None` at the end.
+    async fn next(&mut self) -> Result<Option<Bytes>, HttpError> {
+        while let Some(Link { connection, is_ended, .. }) = &mut self.link {
+            let frame = drive(connection, is_ended, self.body.frame());
+            let frame = self.way.in_time(SILENCE_MAX, frame).await?;
+            let frame = frame.transpose().map_err(of_hyper)?;
+            if (frame.is_none() || self.body.is_end_stream())
+                && let Some(link) = self.link.take().filter(|link| !link.is_ended)
+            {
+                self.way.give_back(std::mem::take(&mut self.dialed), link);
+            }
+            let Some(data) = frame.and_then(|frame| frame.into_data().ok()) else { continue };
+            self.came += data.len() as u64;
+            if self.came > ANSWER_BYTES_MAX {
+                return Err(unasked(Unasked::TooLong));
+            }
+            return Ok(Some(data));
+        }
+        Ok(None)
+    }
+
+    async fn whole(mut self) -> Result<Bytes, HttpError> {
+        let said = usize::try_from(self.body.size_hint().lower()).unwrap_or(0);
+        let mut whole = Vec::with_capacity(said);
+        while let Some(data) = self.next().await? {
+            whole.extend_from_slice(&data);
+        }
+        Ok(whole.into())
+    }
+
+    fn portions(self) -> HttpResponseBody {
+        let portions = stream::try_unfold(self, async |mut answer| {
+            Ok(answer.next().await?.map(|data| (Frame::data(data), answer)))
+        });
+        HttpResponseBody::new(Portions(Mutex::new(portions.boxed())))
+    }
+}
+
+/// The lock is never taken: a body has to be `Sync`.
+struct Portions(Mutex<BoxStream<'static, Result<Frame<Bytes>, HttpError>>>);
+
+impl Body for Portions {
+    type Data = Bytes;
+    type Error = HttpError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
+        self.get_mut().0.get_mut().poll_next_unpin(cx)
+    }
 }
 
 /// A connection that has nothing to do.
@@ -97,7 +164,7 @@ async fn drive<T>(
     tokio::select! {
         biased;
         done = &mut work => return done,
-        ended = connection => {
+        ended = connection, if !*is_ended => {
             *is_ended = true;
             if let Err(error) = ended {
                 tracing::debug!(%error, "a connection to the object store ended");
@@ -141,8 +208,7 @@ impl Way {
     /// Without `tls` only plain addresses are reached. `asks_for_role` lets the machine's own role be asked
     /// for, at the cloud's metadata address.
     pub(crate) fn new(machine: Machine, tls: Option<TlsClient>, asks_for_role: bool) -> Self {
-        let (idle, spares) = Default::default();
-        Self(Arc::new(Shared { machine, tls, asks_for_role, idle, spares }))
+        Self(Arc::new(Shared { machine, tls, asks_for_role, idle: Mutex::default() }))
     }
 }
 
@@ -209,6 +275,7 @@ impl HttpService for Way {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let peer = Peer::of(request.uri()).ok_or_else(|| unasked(Unasked::NoHost))?;
         let method = request.method().clone();
+        let is_wanted_early = request.extensions().get::<WhileItComes>().is_some();
         let request = origin_form(request, &peer)?;
         let mut link = match self.take(&peer.dialed).await {
             Some(link) => link,
@@ -217,16 +284,17 @@ impl HttpService for Way {
         let sent = request.body().content_length() as u64;
         let patience = SILENCE_MAX + Duration::from_secs(sent / BYTES_PER_SECOND_MIN);
         let Link { sender, connection, is_ended } = &mut link;
-        let memory = self.0.spares.share();
-        let exchange = async {
-            let answered = self.in_time(patience, sender.send_request(request)).await?;
-            let (parts, body) = answered.map_err(of_hyper)?.into_parts();
-            Ok::<_, HttpError>((parts, self.collect(body, &memory).await?))
-        };
-        let (parts, body) = drive(connection, is_ended, exchange).await?;
-        if !link.is_ended {
-            self.give_back(peer.dialed, link);
+        let answered = drive(connection, is_ended, sender.send_request(request));
+        let (parts, body) = self.in_time(patience, answered).await?.map_err(of_hyper)?.into_parts();
+        if body.size_hint().lower() > ANSWER_BYTES_MAX {
+            return Err(unasked(Unasked::TooLong));
         }
+        let (way, dialed) = (self.clone(), peer.dialed);
+        let answer = Answer { way, dialed, link: Some(link), body, came: 0 };
+        if is_wanted_early && parts.status.is_success() {
+            return Ok(HttpResponse::from_parts(parts, answer.portions()));
+        }
+        let body = answer.whole().await?;
         let now = self.0.machine.clock.now().wall;
         match Refusal::of(&method, parts.status, &parts.headers, &body, now) {
             // What is busy now is asked again.
@@ -277,23 +345,6 @@ impl Way {
         let (sender, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(of_hyper)?;
         Ok(Link { sender, connection: Box::pin(connection), is_ended: false })
-    }
-
-    async fn collect(&self, mut body: Incoming, memory: &Share) -> Result<Bytes, HttpError> {
-        let said = body.size_hint().lower();
-        if said > ANSWER_BYTES_MAX {
-            return Err(unasked(Unasked::TooLong));
-        }
-        let mut whole = memory.buffer(usize::try_from(said).unwrap_or(0));
-        while let Some(frame) = self.in_time(SILENCE_MAX, body.frame()).await? {
-            let frame = frame.map_err(of_hyper)?;
-            let Some(data) = frame.data_ref() else { continue };
-            if whole.len() as u64 + data.len() as u64 > ANSWER_BYTES_MAX {
-                return Err(unasked(Unasked::TooLong));
-            }
-            whole.extend_from_slice(data);
-        }
-        Ok(memory.freeze(whole))
     }
 
     async fn in_time<T>(

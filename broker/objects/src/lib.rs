@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use ottla_protocol::model::Timestamp;
 
 mod cloud;
@@ -37,6 +38,14 @@ pub const PART_BYTES_MAX: u64 = SMALL_BYTES_MAX;
 /// How many objects one [`ObjectStore::list`] finds at most.
 pub const FOUND_MAX: usize = 1_000;
 
+/// Bytes of an object in the order and the portions in which they come.
+pub type Flow<'a> = BoxStream<'a, Result<Bytes, StoreError>>;
+
+/// What came at once, as a flow.
+fn at_once<'a>(bytes: Bytes) -> Flow<'a> {
+    stream::iter([Ok(bytes)]).boxed()
+}
+
 /// What is in one bucket under one prefix. Names are parts with `/` between them.
 ///
 /// Temporary troubles were tried again for some time when an error comes out. What comes back is as long
@@ -54,6 +63,10 @@ pub trait ObjectStore: Debug + Send + Sync {
     async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, StoreError>;
     /// A part of an object, at most [`PART_BYTES_MAX`] of it.
     async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError>;
+    /// The same while it comes, for whoever passes it on: no more of it is in memory than a moment brings.
+    async fn flow<'a>(&'a self, name: &'a str, range: Range<u64>) -> Result<Flow<'a>, StoreError> {
+        self.get(name, range).await.map(at_once)
+    }
     /// The whole of an object that has at most [`SMALL_BYTES_MAX`].
     async fn get_small(&self, name: &str) -> Result<Bytes, StoreError>;
     /// How long it is; `None` where there is none.

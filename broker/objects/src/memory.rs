@@ -17,9 +17,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::{
-    FOUND_MAX, Found, KeyRing, ObjectStore, PART_BYTES_MAX, Parts, SMALL_BYTES_MAX, StoreError,
-    Trouble,
+    FOUND_MAX, Flow, Found, KeyRing, ObjectStore, PART_BYTES_MAX, Parts, SMALL_BYTES_MAX,
+    StoreError, Trouble,
 };
+
+/// What a flow gives at once: no batch ends with it.
+const PORTION_BYTES: usize = 100_003;
 
 /// What goes wrong. Shares are in a thousand requests; an upload is one request for each part, and one
 /// more.
@@ -376,6 +379,13 @@ impl ObjectStore for MemoryStore {
         let part = bytes.slice(range.start.min(end) as usize..end as usize);
         self.answer().await?;
         Ok(self.client.lock().got(name, part))
+    }
+
+    async fn flow<'a>(&'a self, name: &'a str, range: Range<u64>) -> Result<Flow<'a>, StoreError> {
+        let whole = self.get(name, range).await?;
+        let starts = (0..whole.len()).step_by(PORTION_BYTES);
+        let portion = move |at: usize| Ok(whole.slice(at..whole.len().min(at + PORTION_BYTES)));
+        Ok(Box::pin(futures_util::stream::iter(starts.map(portion))))
     }
 
     async fn get_small(&self, name: &str) -> Result<Bytes, StoreError> {

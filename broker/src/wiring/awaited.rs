@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_config::remote::StoreConfig;
 use ottla_gate::Machine;
-use ottla_objects::{Access, Found, KeyRing, ObjectStore, Parts, StoreError, Trouble};
+use ottla_objects::{Access, Flow, Found, KeyRing, ObjectStore, Parts, StoreError, Trouble};
 
 /// Opens the store of the settings, now or when it is there: a folder may be on a disk that is mounted later.
 ///
@@ -96,6 +96,10 @@ impl ObjectStore for Awaited {
 
     async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         self.store().await?.get(name, range).await
+    }
+
+    async fn flow<'a>(&'a self, name: &'a str, range: Range<u64>) -> Result<Flow<'a>, StoreError> {
+        self.store().await?.flow(name, range).await
     }
 
     async fn get_small(&self, name: &str) -> Result<Bytes, StoreError> {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use ottla_objects::{Parts, StoreError};
+use ottla_platform::host::Host;
 use ottla_remote::list::IndexSizes;
 use ottla_remote::sealed::{GROWS_BY, Sealed};
 use ottla_remote::{ChunkIndex, DataKey, Encryption, ManifestError};
@@ -23,7 +24,7 @@ pub(crate) const CHUNK: u32 = 4 << 20;
 /// What one copy is encrypted with.
 #[derive(Debug)]
 pub(crate) struct Sealing {
-    key: DataKey,
+    key: Arc<DataKey>,
     pub(crate) encryption: Encryption,
 }
 
@@ -34,7 +35,7 @@ impl Sealing {
         let Some(new) = tools.on_disk(move || keys.new_key()).await?? else { return Ok(None) };
         let key = DataKey::new(&new.key, new.aad.to_vec());
         let encryption = Encryption { data_key: new.wrapped, aad: new.aad.to_vec() };
-        Ok(key.map(|key| Self { key, encryption }))
+        Ok(key.map(|key| Self { key: Arc::new(key), encryption }))
     }
 
     /// Where the chunks of a log of `size` bytes stand.
@@ -76,13 +77,14 @@ fn failed(_: Sealed) -> StoreError {
 pub(crate) struct SealedParts<'a> {
     parts: &'a mut dyn Parts,
     sealing: &'a Sealing,
+    host: &'a Host,
     number: u32,
     rest: Bytes,
 }
 
 impl<'a> SealedParts<'a> {
-    pub(crate) fn new(parts: &'a mut dyn Parts, sealing: &'a Sealing) -> Self {
-        Self { parts, sealing, number: 0, rest: Bytes::new() }
+    pub(crate) fn new(parts: &'a mut dyn Parts, sealing: &'a Sealing, host: &'a Host) -> Self {
+        Self { parts, sealing, host, number: 0, rest: Bytes::new() }
     }
 }
 
@@ -102,7 +104,10 @@ impl Parts for SealedParts<'_> {
         if chunk.is_empty() {
             return Ok(None);
         }
-        let sealed = self.sealing.key.seal(self.number, &chunk).map_err(io::Error::other)?;
+        // It takes milliseconds, for which no client is to wait.
+        let (key, number) = (Arc::clone(&self.sealing.key), self.number);
+        let sealed = self.host.on_disk(move || key.seal(number, &chunk)).await;
+        let sealed = sealed.map_err(io::Error::other)?.map_err(io::Error::other)?;
         self.number += 1;
         Ok(Some(sealed.into()))
     }
@@ -134,7 +139,7 @@ mod tests {
 
     fn sealing() -> Sealing {
         let encryption = Encryption { data_key: String::new(), aad: Vec::new() };
-        Sealing { key: DataKey::new(&[3; 32], Vec::new()).unwrap(), encryption }
+        Sealing { key: Arc::new(DataKey::new(&[3; 32], Vec::new()).unwrap()), encryption }
     }
 
     #[tokio::test]
@@ -144,7 +149,7 @@ mod tests {
             let log: Vec<u8> = (0..size).map(|at| (at ^ (at >> 8)) as u8).collect();
             let pieces = log.chunks(700_001).map(Bytes::copy_from_slice).collect();
             let mut pieces = Pieces(pieces, size.into());
-            let mut sealed = SealedParts::new(&mut pieces, &sealing);
+            let mut sealed = SealedParts::new(&mut pieces, &sealing, &Host::System);
             let (bytes, mut all) = (sealed.bytes(), Vec::new());
             while let Some(part) = sealed.next().await.unwrap() {
                 all.extend_from_slice(&part);

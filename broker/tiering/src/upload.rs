@@ -120,7 +120,9 @@ pub(crate) async fn upload(
     let mut parts = LogParts::of(tools, current, &mut range, base);
     let stored = match sealing {
         None => put(tools, &name, &mut parts).await?,
-        Some(sealing) => put(tools, &name, &mut SealedParts::new(&mut parts, sealing)).await?,
+        Some(sealing) => {
+            put(tools, &name, &mut SealedParts::new(&mut parts, sealing, &tools.host)).await?
+        }
     };
     check_length(tools, name, stored).await?;
     let mut indexed = parts.indexer.finish().map_err(|error| spoilt(current, &error))?;

@@ -282,6 +282,15 @@ impl File for OsFile {
         Ok(rustix::fs::fadvise(&self.file, from, None, rustix::fs::Advice::DontNeed)?)
     }
 
+    #[cfg(target_os = "linux")]
+    fn reserve(&self, len: u64) -> io::Result<()> {
+        use rustix::io::Errno;
+        match rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, len) {
+            Err(full @ (Errno::NOSPC | Errno::DQUOT)) => Err(full.into()),
+            _ => Ok(()),
+        }
+    }
+
     fn read_bytes_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         let left = self.len()?.saturating_sub(position);
         let len = len.min(usize::try_from(left).unwrap_or(usize::MAX));

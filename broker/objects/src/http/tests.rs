@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::TryStreamExt as _;
 use ottla_config::Secret;
 use ottla_gate::Machine;
 use ottla_platform::clock::{Clock, ManualClock, SystemClock};
@@ -163,6 +164,19 @@ async fn what_ends_early_or_is_busy_is_asked_again() {
     let answers = [busy, String::new(), cut, format!("{OBJECT}data")];
     let server = Server::start(&answers).await;
     assert_eq!(server.store.get("a", 0..4).await.as_deref(), Ok(&b"data"[..]));
+}
+
+#[tokio::test]
+async fn a_flow_is_given_on_before_it_is_whole_and_goes_on_where_it_was_cut() {
+    let cut = OBJECT.replace("Content-Length", "Connection: close\r\nContent-Length") + "da";
+    let rest = OBJECT.replace("0-3", "2-3").replace("Length: 4", "Length: 2") + "ta";
+    let absent = "HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n".to_owned();
+    let server = Server::start(&[cut, rest, format!("{OBJECT}data"), absent]).await;
+    let portions = async || server.store.flow("a", 0..4).await?.try_collect::<Vec<_>>().await;
+    assert_eq!(portions().await.unwrap(), ["da", "ta"]);
+    assert_eq!(portions().await.unwrap(), ["data"]);
+    assert!(portions().await.unwrap_err().is_absent());
+    assert_eq!(server.connections.load(Ordering::Relaxed), 2, "a whole answer frees its own");
 }
 
 async fn refused(answer: &str) -> StoreError {

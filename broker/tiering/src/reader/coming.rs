@@ -40,16 +40,15 @@ pub(super) struct Coming {
     file: Option<Arc<dyn File>>,
     is_cached: bool,
     written: u64,
-    /// The first part, which mostly is all.
-    first: Bytes,
+    /// All of it, where it came at once.
+    whole: Option<Bytes>,
 }
 
 impl Coming {
     /// `is_cached` is false where the disk does not take it: then it is in memory for those who wait.
     pub(super) fn new(cache: &Arc<Cache>, id: PieceId, segment: &Segment, is_cached: bool) -> Self {
         let look = Look::new(segment, &id.range);
-        let (cache, first) = (Arc::clone(cache), Bytes::new());
-        Self { cache, id, look, file: None, is_cached, written: 0, first }
+        Self { cache: Arc::clone(cache), id, look, file: None, is_cached, written: 0, whole: None }
     }
 
     pub(super) fn range(&self) -> Range<u64> {
@@ -57,9 +56,10 @@ impl Coming {
     }
 
     /// Waits for the disk.
-    pub(super) fn take(&mut self, part: Bytes) -> Result<(), Fault> {
-        self.look.pass(&part).map_err(|error| Fault::Wrong(error.to_string()))?;
-        let mut written = self.write(&part);
+    pub(super) fn take(&mut self, part: &[Bytes]) -> Result<(), Fault> {
+        let looked = part.iter().try_for_each(|portion| self.look.pass(portion));
+        looked.map_err(|error| Fault::Wrong(error.to_string()))?;
+        let mut written = self.write(part);
         if let Err(error) = &written
             && self.written == 0
             && self.is_cached
@@ -67,24 +67,30 @@ impl Coming {
             tracing::warn!(%error, "what is read of the second tier is not cached");
             self.give_up();
             self.is_cached = false;
-            written = self.write(&part);
+            written = self.write(part);
         }
         written.map_err(Fault::Disk)?;
-        self.written += part.len() as u64;
-        if self.first.is_empty() {
-            self.first = part;
+        self.written += part.iter().map(|portion| portion.len() as u64).sum::<u64>();
+        if let [only] = part
+            && only.len() as u64 == self.id.range.end - self.id.range.start
+        {
+            self.whole = Some(only.clone());
         }
         Ok(())
     }
 
-    fn write(&mut self, part: &Bytes) -> io::Result<()> {
+    fn write(&mut self, part: &[Bytes]) -> io::Result<()> {
         let file = match self.file.take() {
             Some(file) => file,
             None if self.is_cached => self.cache.create(&self.id)?,
             None => in_memory()?,
         };
         let file = self.file.insert(file);
-        file.write_all_at(&[IoSlice::new(part)], self.written)
+        if self.written == 0 {
+            file.reserve(self.id.range.end - self.id.range.start)?;
+        }
+        let portions: Vec<IoSlice<'_>> = part.iter().map(|portion| IoSlice::new(portion)).collect();
+        file.write_all_at(&portions, self.written)
     }
 
     /// All has come: the piece, and the offset behind its last record. `before` is what was odd the last
@@ -103,9 +109,7 @@ impl Coming {
         }
         let range = self.id.range.clone();
         // Whoever waits gets what is in memory.
-        let is_all = self.first.len() as u64 == range.end - range.start;
-        let first = std::mem::take(&mut self.first);
-        let file = if is_all { Arc::new(Held(first)) as Arc<dyn File> } else { file };
+        let file = self.whole.take().map_or(file, |whole| Arc::new(Held(whole)));
         Ok((Piece { file, range }, self.look.seen.next))
     }
 

@@ -1,7 +1,8 @@
 //! Pieces of segments on their way from the store to the disk.
 //!
 //! Owns: fetching one, again where it comes damaged, and finding batches in it. Never: judges the bytes of
-//! one (`coming` does). Invariant: of a piece that no request brings at once, [`PART_BYTES`] are in memory.
+//! one (`coming` does). Invariant: a piece is written while it comes, so that at most [`PART_BYTES`] of it
+//! are in memory, and of a server's answer far less.
 
 use std::future::ready;
 use std::io;
@@ -23,6 +24,7 @@ use super::coming::{Coming, Fault};
 use super::kept::Kept;
 use super::layout::{Group, Layout, Stored};
 use super::once::Waiting;
+use super::source::{Inflow, Source};
 use super::trails::LONG_PIECE_BYTES;
 use super::{Parts, ReadFailure};
 
@@ -98,8 +100,7 @@ pub(super) async fn fetch(
     }
 }
 
-/// Each part is looked at and written in one go: every way to the disk's threads takes its time. The second
-/// time nothing is taken from memory: it may be what was wrong.
+/// The second time nothing is taken from memory: it may be what was wrong.
 async fn bring(
     parts: &Arc<Parts>,
     layout: &Arc<Layout>,
@@ -107,13 +108,15 @@ async fn bring(
     (odd, is_again): (Option<u32>, bool),
 ) -> Result<Piece, Failed> {
     let Range { start: mut position, end } = coming.range();
+    let name = layout.segment.name(ObjectKind::Log);
+    let mut inflow = None;
     loop {
         let part = match &layout.stored {
-            None => {
-                let upto = end.min(position + PART_BYTES);
-                parts.source.part(&layout.segment.name(ObjectKind::Log), position..upto).await
+            None => of_object(&parts.source, &name, &mut inflow, position..end).await,
+            Some(stored) => {
+                let part = of_chunks(parts, layout, stored, (position..end, is_again)).await;
+                part.map(|part| vec![part])
             }
-            Some(stored) => of_chunks(parts, layout, stored, (position..end, is_again)).await,
         };
         let part = match part {
             Ok(part) => part,
@@ -122,10 +125,11 @@ async fn bring(
                 return Err(failure.into());
             }
         };
-        position += part.len() as u64;
+        position += part.iter().map(|portion| portion.len() as u64).sum::<u64>();
         let is_last = position >= end;
+        // It is looked at and written in one go: every way to the disk's threads takes its time.
         let taken = parts.host.on_disk(move || {
-            let taken = coming.take(part);
+            let taken = coming.take(&part);
             let done = taken.and_then(|()| is_last.then(|| coming.finish(odd)).transpose());
             if done.is_err() {
                 coming.give_up();
@@ -139,6 +143,25 @@ async fn bring(
             return Ok(piece);
         }
     }
+}
+
+/// The beginning of `range`: by the request that is under way, or by the next one.
+async fn of_object<'a>(
+    source: &'a Source,
+    name: &'a str,
+    inflow: &mut Option<Inflow<'a>>,
+    range: Range<u64>,
+) -> Result<Vec<Bytes>, ReadFailure> {
+    if let Some(under_way) = inflow
+        && let Some(part) = under_way.next().await?
+    {
+        return Ok(part);
+    }
+    // Its turn is free before another one is waited for.
+    *inflow = None;
+    let range = range.start..range.end.min(range.start + PART_BYTES);
+    let first = inflow.insert(source.inflow(name, range).await?).next().await?;
+    Ok(first.unwrap_or_default())
 }
 
 /// What one group of chunks has of `range`.

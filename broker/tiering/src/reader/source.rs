@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use ottla_objects::{KeyRing, ObjectStore, StoreError};
+use ottla_objects::{Flow, KeyRing, ObjectStore, StoreError};
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
 use ottla_protocol::model::MonoTime;
 use parking_lot::Mutex;
+use tokio::sync::SemaphorePermit;
 
 use super::ReadFailure;
 use crate::counts::Throttled;
@@ -34,6 +35,8 @@ const INDEXES_BYTES_MAX: u64 = 512 << 20;
 const PART_BYTES: u64 = 8 << 20;
 /// Parts of one long object that come at once.
 const PARTS_AT_ONCE: usize = 4;
+/// What goes to the disk's threads at once: worth the way there, and still in the processor's cache.
+const GATHERED_BYTES: u64 = 768 << 10;
 
 /// The store as readers see it.
 #[derive(Debug)]
@@ -50,11 +53,39 @@ pub(super) struct Source {
 }
 
 /// Counts a request for as long as it lasts.
-struct Asking<'a>(&'a AtomicUsize);
+struct Turn<'a> {
+    asked: &'a AtomicUsize,
+    permit: Option<SemaphorePermit<'a>>,
+}
 
-impl Drop for Asking<'_> {
+impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.asked.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A part of an object that is coming in.
+pub(super) struct Inflow<'a> {
+    source: &'a Source,
+    name: &'a str,
+    flow: Flow<'a>,
+    missing: u64,
+    _turn: Turn<'a>,
+}
+
+impl Inflow<'_> {
+    /// The next [`GATHERED_BYTES`] or more, or the rest; `None` once all was given.
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<Bytes>>, ReadFailure> {
+        let (mut portions, enough) = (Vec::new(), self.missing.saturating_sub(GATHERED_BYTES));
+        while self.missing > enough {
+            let came = self.flow.try_next().await.map_err(|error| self.source.failed(error))?;
+            let came = came.ok_or_else(|| ReadFailure::damaged(self.name, "it ends early"))?;
+            let missing = self.missing.checked_sub(came.len() as u64);
+            self.missing = missing
+                .ok_or_else(|| ReadFailure::damaged(self.name, "more came than was asked"))?;
+            portions.push(came);
+        }
+        Ok((!portions.is_empty()).then_some(portions))
     }
 }
 
@@ -136,8 +167,20 @@ impl Source {
         whole.await.map(BytesMut::freeze)
     }
 
+    /// The same while it comes. It has its turn for as long as it is kept.
+    pub(super) async fn inflow<'a>(
+        &'a self,
+        name: &'a str,
+        range: Range<u64>,
+    ) -> Result<Inflow<'a>, ReadFailure> {
+        let missing = range.end - range.start;
+        let turn = self.turn(missing).await;
+        let flow = self.store.flow(name, range).await.map_err(|error| self.failed(error))?;
+        Ok(Inflow { source: self, name, flow, missing, _turn: turn })
+    }
+
     /// The same with one request.
-    pub(super) async fn part(&self, name: &str, range: Range<u64>) -> Result<Bytes, ReadFailure> {
+    async fn part(&self, name: &str, range: Range<u64>) -> Result<Bytes, ReadFailure> {
         let expected = range.end - range.start;
         let came = self.ask(expected, self.store.get(name, range)).await?;
         if came.len() as u64 != expected {
@@ -187,16 +230,27 @@ impl Source {
         expected: u64,
         request: impl Future<Output = Result<Bytes, StoreError>>,
     ) -> Result<Bytes, ReadFailure> {
+        let _turn = self.turn(expected).await;
+        request.await.map_err(|error| self.failed(error))
+    }
+
+    /// Waits until so many bytes may be asked for.
+    async fn turn(&self, expected: u64) -> Turn<'_> {
         self.asked.fetch_add(1, Ordering::Relaxed);
-        let _asking = Asking(&self.asked);
+        let mut turn = Turn { asked: &self.asked, permit: None };
         self.turns.set(self.config.get().broker.remote.reads_max);
-        let _turn = self.turns.take().await;
+        turn.permit = self.turns.take().await;
         let rate = || self.config.get().broker.remote.fetch_rate;
         let waited = self.pace.wait(expected, &self.clock, rate).await;
         if !waited.is_zero() {
             self.throttled.lock().add(waited);
         }
-        request.await.inspect_err(|error| self.tell(error)).map_err(ReadFailure::Store)
+        turn
+    }
+
+    fn failed(&self, error: StoreError) -> ReadFailure {
+        self.tell(&error);
+        ReadFailure::Store(error)
     }
 
     /// Warns of it, now and then.
