@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 
 /// Smaller frames live in memory that allocators keep.
 const FRAME_MIN: usize = 256 * 1024;
-/// Smaller ones have memory of their own size: a cache that keeps one keeps all of its buffer.
-const POOLED_MIN: usize = FRAME_MAX / 4 * 3;
+/// Buffers are multiples of it, so that frames of about one size fit each other's.
+const STEP: usize = 64 * 1024;
 /// `max.request.size` of Java's producer, and what the others have around it.
 const FRAME_MAX: usize = 1024 * 1024 + 16 * 1024;
 const KEPT_MAX: usize = 4;
@@ -49,14 +49,15 @@ impl FramePool {
         if !(FRAME_MIN..=FRAME_MAX).contains(&size) || first.len() > size {
             return None;
         }
-        let (mut bytes, pool) = if size < POOLED_MIN {
-            (Vec::with_capacity(size), Weak::new())
-        } else {
-            let free = self.0.lock().pop();
-            (free.unwrap_or_else(|| Vec::with_capacity(FRAME_MAX)), Arc::downgrade(&self.0))
+        // A cache that keeps a frame keeps all of its buffer.
+        let fits = |free: &Vec<u8>| (size..=size / 3 * 4).contains(&free.capacity());
+        let free = {
+            let mut free = self.0.lock();
+            free.iter().rposition(fits).map(|place| free.remove(place))
         };
+        let mut bytes = free.unwrap_or_else(|| Vec::with_capacity(size.next_multiple_of(STEP)));
         bytes.extend_from_slice(first);
-        Some(LargeFrame { bytes, size, pool })
+        Some(LargeFrame { bytes, size, pool: Arc::downgrade(&self.0) })
     }
 }
 
@@ -94,11 +95,13 @@ impl AsRef<[u8]> for LargeFrame {
 impl Drop for LargeFrame {
     fn drop(&mut self) {
         let Some(pool) = self.pool.upgrade() else { return };
+        self.bytes.clear();
         let mut free = pool.lock();
-        if free.len() < KEPT_MAX {
-            self.bytes.clear();
-            free.push(std::mem::take(&mut self.bytes));
-        }
+        free.push(std::mem::take(&mut self.bytes));
+        // Sizes change; giving memory back to the system takes its time, and not under the lock.
+        let oldest = (free.len() > KEPT_MAX).then(|| free.remove(0));
+        drop(free);
+        drop(oldest);
     }
 }
 
@@ -112,22 +115,21 @@ mod tests {
         for size in [0, FRAME_MIN - 1, FRAME_MAX + 1] {
             assert!(pool.begin(size, &[]).is_none(), "{size}");
         }
-        let small = pool.begin(POOLED_MIN - 1, &[]).unwrap();
-        assert_eq!(small.bytes.capacity(), POOLED_MIN - 1);
-        drop(small);
-        assert_eq!(pool.0.lock().len(), 0);
-        let mut frame = pool.begin(POOLED_MIN, &[1; 10]).unwrap();
+        let mut frame = pool.begin(500_000, &[1; 10]).unwrap();
         let place = frame.as_ref().as_ptr();
-        frame.room().put_bytes(2, POOLED_MIN - 10);
+        frame.room().put_bytes(2, 500_000 - 10);
         assert!(frame.is_complete() && frame.room().remaining_mut() == 0);
         let bytes = frame.freeze();
         let part = bytes.slice(5..15);
         drop(bytes);
-        let other = pool.begin(FRAME_MAX, &[]).unwrap();
+        let other = pool.begin(500_000, &[]).unwrap();
         assert_ne!(other.as_ref().as_ptr(), place, "a part of it is still in use");
         assert_eq!(&part[..], [1, 1, 1, 1, 1, 2, 2, 2, 2, 2]);
         drop(part);
-        let next = pool.begin(FRAME_MAX, &[3]).unwrap();
+        for (size, room) in [(FRAME_MIN, FRAME_MIN), (600_000, 10 * STEP)] {
+            assert_eq!(pool.begin(size, &[]).unwrap().bytes.capacity(), room, "it has its own");
+        }
+        let next = pool.begin(510_000, &[3]).unwrap();
         assert_eq!((next.as_ref().as_ptr(), next.as_ref()), (place, &[3][..]));
         let many: Vec<LargeFrame> = (0..9).map(|_| pool.begin(FRAME_MAX, &[]).unwrap()).collect();
         drop((many, other, next));

@@ -6,6 +6,8 @@
 //! connection, as in Kafka: its length is on the wire already, so that there is no honest answer.
 //! The file's directory is told, for everybody else.
 
+mod ahead;
+
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -19,6 +21,7 @@ use tokio::io::{AsyncWrite as _, Interest};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
+use self::ahead::ReadAhead;
 use super::response::{ResponseFrame, Segment};
 use ottla_platform::stream::Stream;
 
@@ -46,12 +49,23 @@ pub struct Outbound {
     unflushed: bool,
     /// The head of the file range at the front of the queue, being read from the disk.
     loading: Option<JoinHandle<io::Result<Bytes>>>,
+    /// From the first cold file on.
+    ahead: Option<Box<ReadAhead>>,
 }
 
 impl Outbound {
     pub fn push(&mut self, frame: ResponseFrame) {
         self.len += frame.len();
-        self.queue.extend(frame.into_segments());
+        let segments = frame.into_segments();
+        if let Some(ahead) = &mut self.ahead {
+            let wanted = segments.iter().filter_map(|segment| {
+                let Segment::File { file, position, len, .. } = segment else { return None };
+                ahead.follow(file, &(*position..position + u64::from(*len)))
+            });
+            let wanted = wanted.collect();
+            ahead.begin(wanted);
+        }
+        self.queue.extend(segments);
     }
 
     /// Bytes that wait.
@@ -145,6 +159,7 @@ impl Outbound {
         };
         let chunk = len.min(CHUNK_MAX);
         if !is_cached(os_file, position + chunk as u64 - 1) {
+            self.ahead.get_or_insert_default().found_cold(file, &(position..position + len as u64));
             self.load(file, position, chunk);
             return Ok(Sent::Some);
         }

@@ -95,7 +95,7 @@ fn outbound(file: Scripted, home: &Home) -> Outbound {
         len: len as u32,
         home: Some(home.clone()),
     };
-    Outbound { queue: [segment].into(), len, unflushed: false, loading: None }
+    Outbound { queue: [segment].into(), len, ..Outbound::default() }
 }
 
 /// Sends one file range; answers what the sender was told, what arrived, and why the directory is out
@@ -162,4 +162,24 @@ async fn a_peer_that_left_says_nothing_about_the_disk() {
     let told = poll_fn(|cx| outbound.poll_write(cx, &mut stream)).await;
     assert_eq!(told.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
     assert!(!home.health.is_offline());
+}
+
+/// Where the temporary folder is in memory nothing is ever cold, and this holds by itself.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn what_follows_a_cold_range_is_read_before_it_is_asked_for() {
+    const MIB: u64 = 1 << 20;
+    let mut stored = tempfile::tempfile().unwrap();
+    stored.write_all(&vec![7; 40 << 20]).unwrap();
+    stored.sync_all().unwrap();
+    rustix::fs::fadvise(&stored, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    let sent = Some(stored.try_clone().unwrap());
+    let file: Arc<dyn File> = Arc::new(Scripted { sent, read: Ok(STORED) });
+    let mut ahead = ReadAhead::default();
+    ahead.found_cold(&file, &(0..MIB));
+    let wanted = ahead.follow(&file, &(MIB..10 * MIB)).unwrap();
+    assert_eq!(wanted.1, 10 * MIB..30 * MIB);
+    ahead.begin(vec![wanted]);
+    ahead.reading.take().unwrap().await.unwrap();
+    assert!((10..30).all(|mib| is_cached(&stored, mib * MIB)));
 }
