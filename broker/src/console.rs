@@ -25,6 +25,7 @@ use crate::api::forwarding;
 use crate::api::handler::{Outcome, RequestContext};
 use crate::cluster::ASK;
 use crate::platform::clock::Clock;
+use crate::platform::lane::Lane;
 use crate::platform::metrics::ConsoleMetrics;
 use crate::services::Services;
 use crate::visitor::{ConnectionInfo, Visitor};
@@ -235,7 +236,7 @@ impl Caller for Viewer {
             let (mut ids, now) = (ClientIds::default(), services.clock.now());
             let frame = framed(&question);
             let asked = dispatch::request(&services, &connection, &mut ids, frame, now);
-            answer(asked.outcome().await).await
+            answer(asked.outcome().await, question.lane).await
         })
     }
 }
@@ -267,7 +268,7 @@ impl Caller for Itself {
     fn call(&self, question: Question) -> BoxFuture<'static, Result<Bytes, String>> {
         let (services, connection) = (Arc::clone(&self.services), Arc::clone(&self.connection));
         Box::pin(async move {
-            let Question { node, api_key, api_version, body } = question;
+            let Question { node, api_key, api_version, body, lane } = question;
             if let Some(node) = node.filter(|node| *node != services.node_id) {
                 let cluster = services.cluster().ok_or("there is no other broker")?;
                 let mut packed = BytesMut::with_capacity(4 + body.len());
@@ -279,7 +280,7 @@ impl Caller for Itself {
             }
             let ctx = context(&services, connection, api_version, body.len());
             let dispatched = dispatch::between_brokers(&ctx, api_key, body)?;
-            answer(dispatched.outcome().await).await
+            answer(dispatched.outcome().await, lane).await
         })
     }
 }
@@ -321,7 +322,7 @@ fn framed(question: &Question) -> Bytes {
     frame.freeze()
 }
 
-async fn answer(outcome: Outcome) -> Result<Bytes, String> {
+async fn answer(outcome: Outcome, lane: Option<Lane>) -> Result<Bytes, String> {
     let frame = match outcome {
         Outcome::Write(frame) => frame,
         Outcome::Silent => return Ok(Bytes::new()),
@@ -336,5 +337,8 @@ async fn answer(outcome: Outcome) -> Result<Bytes, String> {
     if is_small {
         return Ok(copy());
     }
-    tokio::task::spawn_blocking(copy).await.map_err(|error| error.to_string())
+    match lane {
+        Some(lane) => lane.work(copy).await.ok_or_else(|| "reading failed".to_owned()),
+        None => tokio::task::spawn_blocking(copy).await.map_err(|error| error.to_string()),
+    }
 }

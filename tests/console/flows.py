@@ -16,7 +16,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from playwright.sync_api import Page, expect
 
 from many import commit_for
-from standstill import Program, hanging, held_back, poisoned, without_topic
+from standstill import Program, hanging, held_back, poisoned, read_at_follower, without_topic
 from stage import Broker, Stage, until
 
 MARKUP = '<img src=x onerror="window.hit=1"><b>bold</b>'
@@ -526,6 +526,21 @@ def cluster(stage: Stage) -> None:
     stage.accessible(page)
 
 
+def follower(stage: Stage) -> None:
+    """A consumer that fails on what a follower gives it is not taken for one that hangs."""
+    broker = stage.broker("broker.rack=here", brokers=3)
+    program = hanging(broker.bootstrap)
+    try:
+        why = stage.page(f"{broker.link}#/groups/billing").locator(".why")
+
+        def is_told() -> bool:
+            read_at_follower(broker.bootstrap, 30)
+            return "reads the record at offset 30 again and again" in why.inner_text()
+        until("a consumer that fails", is_told, 60)
+    finally:
+        program.stop()
+
+
 def many_groups(stage: Stage) -> None:
     """15,000 groups: the list comes within a second, and a name is found."""
     broker = stage.broker("offsets.topic.num.partitions=4")
@@ -604,5 +619,5 @@ def every_page(stage: Stage) -> None:
 
 
 FLOWS: list[Callable[[Stage], None]] = [
-    first_ten_seconds, records, odd_records, stuck_consumer, standstill, transactions, users, access, read_only, strangers, prefix, over_tls, cluster, many_groups, seven_tabs, every_page,
+    first_ten_seconds, records, odd_records, stuck_consumer, standstill, transactions, users, access, read_only, strangers, prefix, over_tls, cluster, follower, many_groups, seven_tabs, every_page,
 ]

@@ -5,6 +5,8 @@ Each begins with records in a topic and runs until it is stopped.
 from __future__ import annotations
 
 import json
+import socket
+import struct
 import threading
 import time
 from typing import Callable
@@ -107,3 +109,17 @@ def without_topic(bootstrap: str) -> Program:
     admin = AdminClient({"bootstrap.servers": bootstrap})
     admin.delete_topics([TOPIC])[TOPIC].result(20)
     return program
+
+
+def read_at_follower(bootstrap: str, offset: int) -> None:
+    """One fetch, as a consumer sends it to the replica in its rack. `ottla dev` has one rack, so that no client is sent there."""
+    cluster = AdminClient({"bootstrap.servers": bootstrap}).list_topics(TOPIC, timeout=20)
+    partition = cluster.topics[TOPIC].partitions[0]
+    follower = cluster.brokers[next(node for node in partition.isrs if node != partition.leader)]
+    client, topic = (struct.pack(">h", len(name)) + name.encode() for name in (CLIENT, TOPIC))
+    # Version 11, without a session: one partition, none that is forgotten, and an empty rack.
+    request = struct.pack(">hhi", 1, 11, 0) + client + struct.pack(">iiiibiii", -1, 500, 1, 1 << 20, 0, 0, -1, 1) + topic
+    request += struct.pack(">iiiqqiih", 1, 0, -1, offset, -1, 1 << 20, 0, 0)
+    with socket.create_connection((follower.host, follower.port), 20) as door:
+        door.sendall(struct.pack(">i", len(request)) + request)
+        assert door.recv(1), "the follower does not answer"

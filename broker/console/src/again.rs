@@ -1,7 +1,7 @@
 //! Whether a consumer reads the same record again and again, or has not come back from it.
 //!
-//! Owns: what the counts of a place mean. Never: watches by itself: the broker that
-//! leads a partition counts, and only while somebody asks.
+//! Owns: what the counts of a place mean. Never: watches by itself: the brokers that
+//! serve a partition count, and only while somebody asks.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ impl Reading {
     }
 }
 
-/// How reading goes on at each of these places, as far as their leaders tell.
+/// How reading goes on at each of these places, as far as their brokers tell.
 pub(crate) async fn readings(
     itself: &User,
     sample: &Sample,
@@ -48,9 +48,9 @@ pub(crate) async fn readings(
     }
     let mut found = BTreeMap::new();
     for (name, asked) in by_topic {
-        let Ok((name, topic)) = sample.topic(name) else { continue };
+        let Ok((name, _)) = sample.topic(name) else { continue };
         // A broker of another version may not tell it.
-        let Ok(returns) = returns_since(itself, name, topic, &asked).await else { continue };
+        let Ok(returns) = returns_since(itself, sample, name, &asked).await else { continue };
         for (partition, returns) in returns {
             found.insert((name.clone(), partition), Reading::of(returns));
         }

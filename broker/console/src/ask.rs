@@ -10,6 +10,7 @@ use bytes::{Buf as _, BytesMut};
 use kafka_protocol::messages::ResponseHeader;
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request, StrBytes};
 use ottla_platform::clock::Clock;
+use ottla_platform::lane::Lane;
 use ottla_protocol::guard;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;
@@ -28,11 +29,17 @@ pub(crate) const ONLOOKER: i32 = -2;
 pub(crate) struct User {
     caller: Arc<dyn Caller>,
     clock: Clock,
+    lane: Option<Lane>,
 }
 
 impl User {
     pub(crate) fn new(caller: Arc<dyn Caller>, clock: &Clock) -> Self {
-        Self { caller, clock: Arc::clone(clock) }
+        Self { caller, clock: Arc::clone(clock), lane: None }
+    }
+
+    /// The same, whose long answers are read in this lane.
+    pub(crate) fn in_lane(&self, lane: &Lane) -> Self {
+        Self { lane: Some(lane.clone()), ..self.clone() }
     }
 
     pub(crate) fn principal(&self) -> Principal {
@@ -90,8 +97,8 @@ impl User {
         let mut body = BytesMut::new();
         let encoded = request.encode(&mut body, version);
         encoded.map_err(|error| Problem::invalid(format!("{name}: {error}")))?;
-        let question =
-            Question { node, api_key: Q::KEY, api_version: version, body: body.freeze() };
+        let (body, lane) = (body.freeze(), self.lane.clone());
+        let question = Question { node, api_key: Q::KEY, api_version: version, body, lane };
         let deadline = self.clock.now().mono.plus(PATIENCE);
         let answer = tokio::select! {
             biased;

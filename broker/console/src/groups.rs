@@ -100,6 +100,7 @@ pub(crate) async fn one(asking: &Asking, wanted: Named) -> Result<Value, Problem
         members: members.as_ref().map(Vec::len),
         standing: &standing,
         missing: &missing,
+        has_gap: sample.has_gap_for(group),
     };
     let why = if group.kind == "share" { Vec::new() } else { why::reasons(&known) };
     let members = members.map(|all| all.iter().map(Member::json).collect::<Vec<_>>());

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_platform::clock::Clock;
+use ottla_platform::lane::Lane;
 use ottla_platform::metrics::ConsoleMetrics;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;
@@ -23,6 +24,8 @@ pub struct Question {
     pub api_key: i16,
     pub api_version: i16,
     pub body: Bytes,
+    /// Where the records of a long answer are read; without one, where other work waits for a disk.
+    pub lane: Option<Lane>,
 }
 
 /// Whether somebody may describe a resource, by the ACLs as they are now.

@@ -1,6 +1,6 @@
 //! Where partitions begin, end, and were at a time.
 //!
-//! Owns: ListOffsets to each leader. Never: records.
+//! Owns: ListOffsets to each leader, or replica. Never: records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,15 +54,27 @@ async fn listed(
     times: impl Iterator<Item = (i32, i64)>,
     isolation: i8,
 ) -> Result<Vec<ListOffsetsPartitionResponse>, Problem> {
-    let mut by_leader: BTreeMap<i32, Vec<ListOffsetsPartition>> = BTreeMap::new();
-    for (partition, time) in times {
-        if let Some(of) = topic.partition(partition).filter(|of| of.leader >= 0) {
-            let asked = ListOffsetsPartition::default().with_partition_index(partition);
-            by_leader.entry(of.leader).or_default().push(asked.with_timestamp(time));
-        }
+    let led = times.filter_map(|(partition, time)| {
+        let of = topic.partition(partition).filter(|of| of.leader >= 0)?;
+        Some((of.leader, partition, time))
+    });
+    listed_by(user, name, led.collect(), isolation).await
+}
+
+/// What brokers say, each of a partition at a time.
+async fn listed_by(
+    user: &User,
+    name: &str,
+    questions: Vec<(i32, i32, i64)>,
+    isolation: i8,
+) -> Result<Vec<ListOffsetsPartitionResponse>, Problem> {
+    let mut by_node: BTreeMap<i32, Vec<ListOffsetsPartition>> = BTreeMap::new();
+    for (node, partition, time) in questions {
+        let asked = ListOffsetsPartition::default().with_partition_index(partition);
+        by_node.entry(node).or_default().push(asked.with_timestamp(time));
     }
     let mut said = Vec::new();
-    for (leader, partitions) in by_leader {
+    for (node, partitions) in by_node {
         let asked = ListOffsetsTopic::default()
             .with_name(TopicName(text(name)))
             .with_partitions(partitions);
@@ -70,7 +82,7 @@ async fn listed(
             .with_replica_id((-1).into())
             .with_isolation_level(isolation)
             .with_topics(vec![asked]);
-        let answer = user.ask_node(leader, 7, &request).await?;
+        let answer = user.ask_node(node, 7, &request).await?;
         said.extend(answer.topics.into_iter().flat_map(|topic| topic.partitions));
     }
     Ok(said)
@@ -130,11 +142,11 @@ pub(crate) async fn stable_places<'a>(
 
 /// A time of ListOffsets that is none, between brokers. An offset above it asks where consumers began to read
 /// anew since that offset. The answer has the place as its offset, how often in a row as its time, and as its
-/// epoch for how many seconds the leader has counted.
+/// epoch for how many seconds the broker has counted.
 pub const RETURNS: i64 = i64::MIN;
 
 /// Such an answer.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Returns {
     /// -1 where nobody came back.
     pub(crate) offset: i64,
@@ -142,18 +154,38 @@ pub(crate) struct Returns {
     pub(crate) watched_seconds: i32,
 }
 
-/// What is known of an offset of each partition: see [`RETURNS`].
+impl Returns {
+    /// What two replicas have seen together: that nobody came back holds only for as long as both looked.
+    fn with(self, other: Self) -> Self {
+        let watched_seconds = self.watched_seconds.min(other.watched_seconds);
+        Self { watched_seconds, ..if other.times > self.times { other } else { self } }
+    }
+}
+
+/// What is known of an offset of each partition: see [`RETURNS`]. Where brokers have racks, consumers may
+/// read from any replica in sync.
 pub(crate) async fn returns_since(
     itself: &User,
+    sample: &Sample,
     name: &str,
-    topic: &Topic,
     places: &[(i32, i64)],
 ) -> Result<BTreeMap<i32, Returns>, Problem> {
-    let times = places.iter().map(|(of, since)| (*of, RETURNS.saturating_add(*since)));
-    let said = listed(itself, (name, topic), times, UNCOMMITTED).await?;
-    let known = said.into_iter().filter(|of| of.error_code == 0).map(|of| {
-        let (offset, times, watched_seconds) = (of.offset, of.timestamp, of.leader_epoch);
-        (of.partition_index, Returns { offset, times, watched_seconds })
-    });
-    Ok(known.collect())
+    let (_, topic) = sample.topic(name)?;
+    let has_racks = sample.brokers.iter().any(|broker| broker.rack.is_some());
+    let mut questions = Vec::new();
+    for (index, since) in places {
+        let Some(of) = topic.partition(*index).filter(|of| of.leader >= 0) else { continue };
+        let followers = of.in_sync.iter().filter(|node| has_racks && **node != of.leader);
+        let nodes = followers.chain([&of.leader]);
+        questions.extend(nodes.map(|node| (*node, *index, RETURNS.saturating_add(*since))));
+    }
+    let mut known: BTreeMap<i32, Returns> = BTreeMap::new();
+    for of in listed_by(itself, name, questions, UNCOMMITTED).await? {
+        if of.error_code == 0 {
+            let (offset, times, watched_seconds) = (of.offset, of.timestamp, of.leader_epoch);
+            let seen = Returns { offset, times, watched_seconds };
+            known.entry(of.partition_index).and_modify(|all| *all = all.with(seen)).or_insert(seen);
+        }
+    }
+    Ok(known)
 }

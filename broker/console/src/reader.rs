@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, TopicName};
+use ottla_platform::lane::Lane;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::records::{Batch, BatchIter, ControlRecord, ControlType, EndTxnMarker};
 
@@ -29,9 +30,10 @@ use crate::span::{FOREVER, Span};
 /// What one request of the page may take.
 const TIME_MAX: Duration = Duration::from_millis(300);
 const BYTES_MAX: usize = 16 * 1024 * 1024;
-/// What one round asks for in all, and of each partition at least: more would keep a thread from clients for
-/// longer than they notice.
+/// What one round asks for in all, and of each partition at least. A search asks for more: to find a range
+/// keeps a thread from clients, and as long for a short one as for a long one.
 const ROUND_BYTES: i32 = 1024 * 1024;
+const SEARCH_ROUND_BYTES: i32 = 8 * 1024 * 1024;
 const PARTITION_BYTES: i32 = 64 * 1024;
 /// The widest span that is read at once from its end on.
 const WIDTH_MAX: u16 = 5000;
@@ -114,6 +116,10 @@ impl Reading<'_> {
         }
     }
 
+    const fn lane(&self) -> &Lane {
+        self.room.lane(self.needle.is_some())
+    }
+
     /// Goes on with the span below where one is read from the end.
     async fn turn(&self, spans: &mut BTreeMap<i32, Span>) -> Result<(), Problem> {
         if !self.backwards {
@@ -146,7 +152,8 @@ impl Reading<'_> {
     ) -> Result<Vec<Piece>, Problem> {
         let mut asked: BTreeMap<(i32, i8), Vec<FetchPartition>> = BTreeMap::new();
         let count = i32::try_from(due.len()).unwrap_or(i32::MAX);
-        let each = (ROUND_BYTES / count.max(1)).max(PARTITION_BYTES);
+        let round_bytes = if self.needle.is_some() { SEARCH_ROUND_BYTES } else { ROUND_BYTES };
+        let each = (round_bytes / count.max(1)).max(PARTITION_BYTES);
         for index in due {
             let leader = self.topic.partition(*index).map_or(-1, |of| of.leader);
             if leader < 0 {
@@ -162,6 +169,7 @@ impl Reading<'_> {
         }
         // Nobody waits at one door while there is something behind another.
         let wait_ms = if open.is_empty() { wait_ms } else { 0 };
+        let user = &self.user.in_lane(self.lane());
         let answers = asked.into_iter().map(|((leader, isolation), partitions)| async move {
             let topic = FetchTopic::default()
                 .with_topic(TopicName(text(self.name)))
@@ -170,11 +178,11 @@ impl Reading<'_> {
                 .with_replica_id(ONLOOKER.into())
                 .with_max_wait_ms(wait_ms)
                 .with_min_bytes(i32::from(wait_ms > 0))
-                .with_max_bytes(ROUND_BYTES)
+                .with_max_bytes(round_bytes)
                 .with_isolation_level(isolation)
                 .with_session_epoch(-1)
                 .with_topics(vec![topic]);
-            (isolation, self.user.ask_node(leader, 12, &request).await)
+            (isolation, user.ask_node(leader, 12, &request).await)
         });
         let mut pieces = Vec::new();
         for (isolation, answer) in join_all(answers).await {
@@ -218,7 +226,7 @@ impl Reading<'_> {
         let (needle, limit) = (self.needle.clone(), self.limit);
         // All of a span at once; the page could send a wider one than it got.
         let limit = if self.backwards { usize::from(WIDTH_MAX) } else { limit };
-        let decoded = self.room.work(move || decode(&piece, needle.as_deref(), limit)).await;
+        let decoded = self.lane().work(move || decode(&piece, needle.as_deref(), limit)).await;
         let (part, next) = decoded.ok_or_else(|| Problem::silent("reading failed"))??;
         span.next = next;
         read.seen += part.seen;

@@ -1,29 +1,27 @@
 //! How much memory records may take that somebody looks at.
 //!
-//! Owns: whose turn it is to expand a compressed batch, the thread that does it, and how many bytes of large
-//! records are on their way in or out. Never: a record. Invariants: however many people look, a batch is
-//! expanded after the other, with what clients leave of the processor; all records that are held whole
-//! together stay below a bound.
+//! Owns: the threads that expand compressed batches, and how many bytes of large records are on their way in
+//! or out. Never: a record. Invariants: however many people look, one batch is expanded for a page and one
+//! for a search, with what clients leave of the processor; all records that are held whole together stay
+//! below a bound.
 
 use std::sync::Arc;
-use std::thread;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use ottla_platform::lane::{Lane, Rank};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::problem::Problem;
 
 /// Bytes of records that are held whole, counted in blocks.
 const BLOCKS: usize = 4096;
 const BLOCK_BYTES: usize = 64 * 1024;
-/// How far the thread steps back that expands batches: 0 is as others, 19 the least.
-#[cfg(target_os = "linux")]
-const NICE: i32 = 10;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Room {
-    turn: Arc<Semaphore>,
+    pages: Lane,
+    searches: Lane,
     blocks: Arc<Semaphore>,
 }
 
@@ -35,7 +33,8 @@ pub(crate) struct Share {
 
 impl Default for Room {
     fn default() -> Self {
-        Self { turn: Arc::new(Semaphore::new(1)), blocks: Arc::new(Semaphore::new(BLOCKS)) }
+        let (pages, searches) = (Lane::new(Rank::Low), Lane::new(Rank::Idle));
+        Self { pages, searches, blocks: Arc::new(Semaphore::new(BLOCKS)) }
     }
 }
 
@@ -46,16 +45,12 @@ impl Room {
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let turn = Arc::clone(&self.turn).acquire_owned().await.ok()?;
-        let (done, result) = oneshot::channel();
-        let begun = thread::Builder::new().name("ottla-console".to_owned()).spawn(move || {
-            let _turn = turn;
-            step_back();
-            // Whoever asked may be gone.
-            let _gone = done.send(job());
-        });
-        begun.ok()?;
-        result.await.ok()
+        self.pages.work(job).await
+    }
+
+    /// Where records are looked through: a page has to come on a busy machine, too, and a search may wait.
+    pub(crate) const fn lane(&self, is_search: bool) -> &Lane {
+        if is_search { &self.searches } else { &self.pages }
     }
 
     /// Takes room for so many bytes.
@@ -66,14 +61,6 @@ impl Room {
             let sentence = "others are looking at large records: try it again in a moment";
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", sentence)
         })
-    }
-}
-
-/// Lets every other thread go first. Elsewhere than on Linux that would mean the whole process.
-fn step_back() {
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::setpriority_process(None, NICE) {
-        tracing::debug!(%error, "the console's thread stays as it is");
     }
 }
 
@@ -96,18 +83,6 @@ impl Share {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[cfg(target_os = "linux")]
-    #[tokio::test]
-    async fn a_search_gets_what_clients_leave() {
-        let nice = || rustix::process::getpriority_process(None).unwrap();
-        let before = nice();
-        let room = Room::default();
-        assert_eq!(room.work(nice).await, Some(NICE.max(before)));
-        assert_eq!(nice(), before, "others stay as they are");
-        assert_eq!(room.work(|| panic!("a job that fails")).await, None::<()>);
-        assert_eq!(room.work(|| 1).await, Some(1), "the next one has its turn");
-    }
 
     #[test]
     fn what_is_on_its_way_counts_until_it_has_left() {

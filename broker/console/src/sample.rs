@@ -39,6 +39,8 @@ pub(crate) struct Sample {
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     /// Whether log directories may be seen.
     pub(crate) has_sizes: bool,
+    /// Brokers that did not say which groups they have.
+    unlisted: Vec<i32>,
     /// What was answered of it already.
     pub(crate) told: Told,
 }
@@ -97,6 +99,8 @@ pub(crate) struct Group {
     pub(crate) commits: Vec<(Place, i64)>,
     /// `None` where the group keeps no offsets that could be compared.
     pub(crate) lag: Option<i64>,
+    /// Its coordinator did not say where it stands: `commits` are those of an earlier look, or none.
+    pub(crate) is_unanswered: bool,
 }
 
 impl Topic {
@@ -153,8 +157,48 @@ impl Sample {
         self.at = at;
         if let Some(before) = before {
             self.add_rates(before);
+            self.keep_unanswered(before);
         }
         self
+    }
+
+    /// Whether a broker left something unanswered that it should know.
+    pub(crate) fn has_gaps(&self) -> bool {
+        let mut partitions = self.topics.values().flat_map(|topic| &topic.partitions);
+        !self.unlisted.is_empty()
+            || self.groups.values().any(|group| group.is_unanswered)
+            || partitions.any(|of| of.leader >= 0 && of.start.zip(of.end).is_none())
+    }
+
+    /// Whether it is not known where a group stands, or how far a partition goes that it reads.
+    pub(crate) fn has_gap_for(&self, group: &Group) -> bool {
+        let partition = |(topic, index): &Place| self.topics.get(topic)?.partition(*index);
+        let mut read = group.commits.iter().filter_map(|(place, _)| partition(place));
+        group.is_unanswered || read.any(|of| of.start.zip(of.end).is_none())
+    }
+
+    /// A coordinator that is silent has neither lost its groups nor their offsets.
+    fn keep_unanswered(&mut self, before: &Self) {
+        if !self.has_gaps() {
+            return;
+        }
+        for (name, old) in &before.groups {
+            // Whoever has taken over from a broker that is gone may still be reading its log.
+            let is_gone = self.brokers.iter().all(|broker| broker.id != old.coordinator);
+            let is_unlisted =
+                self.unlisted.contains(&old.coordinator) || is_gone && !self.unlisted.is_empty();
+            match self.groups.get_mut(name) {
+                Some(group) if group.is_unanswered => {
+                    (group.commits, group.lag) = (old.commits.clone(), old.lag);
+                }
+                None if is_unlisted => {
+                    let kept = Group { is_unanswered: true, ..old.clone() };
+                    self.groups.insert(Arc::clone(name), kept);
+                }
+                _ => {}
+            }
+        }
+        self.add_lag();
     }
 
     /// What somebody gets who may describe only some things, as Kafka's own answers would leave them out.
@@ -186,6 +230,7 @@ impl Sample {
             topics,
             groups,
             has_sizes: self.has_sizes && sees_cluster,
+            unlisted: self.unlisted.clone(),
             told: Told::default(),
         };
         sample.add_lag();
@@ -272,7 +317,12 @@ pub(crate) async fn take(user: &User) -> Result<Sample, Problem> {
             sample.add_sizes(node, answer.results);
         }
     }
-    sample.groups = groups.into_iter().flatten().collect();
+    for (node, listed) in nodes.into_iter().zip(groups) {
+        match listed {
+            Some(groups) => sample.groups.extend(groups),
+            None => sample.unlisted.push(node),
+        }
+    }
     sample.add_lag();
     Ok(sample)
 }
@@ -371,15 +421,17 @@ impl Sample {
     }
 }
 
-/// The groups that a node coordinates, with what they have committed.
-async fn groups_of(user: &User, sample: &Sample, node: i32) -> Vec<(Arc<str>, Group)> {
-    let Ok(answer) = user.ask_node(node, 5, &ListGroupsRequest::default()).await else {
-        return Vec::new();
-    };
+/// The groups that a node coordinates, with what they have committed; `None` where it does not say.
+async fn groups_of(user: &User, sample: &Sample, node: i32) -> Option<BTreeMap<Arc<str>, Group>> {
+    let answer = user.ask_node(node, 5, &ListGroupsRequest::default()).await;
+    let answer = answer.ok().filter(|answer| answer.error_code == 0)?;
     let mut groups: BTreeMap<Arc<str>, Group> = BTreeMap::new();
     for group in answer.groups {
+        let kind = group.group_type.to_lowercase();
         let listed = Group {
-            kind: group.group_type.to_lowercase(),
+            // A share group has no place of its own in a partition, and is not asked for any.
+            is_unanswered: kind != "share",
+            kind,
             state: group.group_state.to_string(),
             protocol: group.protocol_type.to_string(),
             coordinator: node,
@@ -388,10 +440,9 @@ async fn groups_of(user: &User, sample: &Sample, node: i32) -> Vec<(Arc<str>, Gr
         };
         groups.insert(Arc::from(&**group.group_id), listed);
     }
-    // A share group has no place of its own in a partition.
     let asked: Vec<OffsetFetchRequestGroup> = groups
         .iter()
-        .filter(|(_, group)| group.kind != "share")
+        .filter(|(_, group)| group.is_unanswered)
         .map(|(name, _)| {
             let group = OffsetFetchRequestGroup::default().with_group_id(text(name).into());
             group.with_topics(None)
@@ -402,7 +453,7 @@ async fn groups_of(user: &User, sample: &Sample, node: i32) -> Vec<(Arc<str>, Gr
         let Ok(answer) = user.ask_node(node, 8, &request).await else { continue };
         for found in answer.groups.into_iter().filter(|group| group.error_code == 0) {
             let Some(group) = groups.get_mut(&**found.group_id) else { continue };
-            group.lag = Some(0);
+            (group.lag, group.is_unanswered) = (Some(0), false);
             for topic in found.topics {
                 // Names are shared with the topics: there may be many groups.
                 let known = sample.topics.get_key_value(&**topic.name).map(|(name, _)| name);
@@ -413,7 +464,7 @@ async fn groups_of(user: &User, sample: &Sample, node: i32) -> Vec<(Arc<str>, Gr
             }
         }
     }
-    groups.into_iter().collect()
+    Some(groups)
 }
 
 #[cfg(test)]
@@ -439,6 +490,7 @@ mod tests {
             coordinator: 1,
             commits: vec![((Arc::clone(&place), 0), offset), ((Arc::from("gone"), 3), 5)],
             lag,
+            is_unanswered: false,
         };
         let groups = [("behind", Some(0), 12), ("ahead", Some(0), 900), ("share", None, 0)];
         let groups = groups.map(|(name, lag, offset)| (Arc::from(name), group(lag, offset)));
@@ -458,6 +510,30 @@ mod tests {
         );
         let lag = |name: &str| after.groups[name].lag;
         assert_eq!((lag("behind"), lag("ahead"), lag("share")), (Some(38), Some(0), None));
+    }
+
+    #[test]
+    fn what_a_broker_does_not_answer_stays_as_it_was_and_is_marked() {
+        let before = sample(1000, 20);
+        assert!(!before.has_gaps() && !before.has_gap_for(&before.groups["behind"]));
+        // Its offsets are not told.
+        let mut look = sample(0, 50);
+        let group = look.groups.get_mut("behind").unwrap();
+        (group.commits, group.lag, group.is_unanswered) = (Vec::new(), None, true);
+        look.groups.remove("ahead");
+        let look = look.after(Some(&before), 3000);
+        assert_eq!(look.groups["behind"].lag, Some(38));
+        assert!(look.has_gaps() && look.has_gap_for(&look.groups["behind"]));
+        assert!(!look.groups.contains_key("ahead"), "it was not listed: it is deleted");
+        // No group is.
+        let look = Sample { groups: BTreeMap::new(), unlisted: vec![1], ..sample(0, 60) };
+        let look = look.after(Some(&before), 3000);
+        assert_eq!((look.groups.len(), look.groups["behind"].lag), (3, Some(48)));
+        assert!(look.has_gap_for(&look.groups["behind"]));
+        // The end of what it reads is not.
+        let mut look = sample(0, 60);
+        look.topics.get_mut("t").unwrap().partitions[0].end = None;
+        assert!(look.has_gaps() && look.has_gap_for(&look.groups["behind"]));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Owns: [`Sampler`], one look every two seconds, and what each viewer may see of it. Never: runs by itself.
 //! Invariants: the broker looks on its own behalf, and nobody gets more of that than the ACLs let them
 //! describe; it takes at most a twentieth of the time, and as much again for those who change things, unless
-//! a look takes longer than a second or two; without a viewer it is let go.
+//! a look takes longer than a second or two, or lacks an answer; without a viewer it is let go.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +25,8 @@ const EVERY: Duration = Duration::from_secs(2);
 const SHARE: u32 = 20;
 /// No pause is longer: what takes very long is a broker that does not answer, and then people look.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// After one that a broker left unanswered: its time was spent waiting, and people want the rest.
+const PAUSE_AFTER_GAPS: Duration = Duration::from_secs(5);
 /// Between two that changes ask for before their time, at least.
 const APART: Duration = Duration::from_millis(100);
 /// How long one is kept that nobody asks for.
@@ -125,7 +127,9 @@ impl Sampler {
         self.metrics.count_look();
         let taken = take(&itself).await;
         let now = self.clock.now();
-        let pause = PAUSE_MAX.min(now.mono.since(began) * SHARE);
+        let has_gaps = taken.as_ref().is_ok_and(Sample::has_gaps);
+        let longest = if has_gaps { PAUSE_AFTER_GAPS } else { PAUSE_MAX };
+        let pause = longest.min(now.mono.since(began) * SHARE);
         // One that failed is not tried again and again either.
         *self.pace.lock() = Pace { due: now.mono.plus(EVERY.max(pause)), pause };
         last.changes = changes;

@@ -24,12 +24,15 @@ pub(crate) struct Known<'a> {
     pub(crate) members: Option<usize>,
     pub(crate) standing: &'a [Standing],
     pub(crate) missing: &'a [Missing],
+    /// A broker did not say where it stands, or how far a partition goes.
+    pub(crate) has_gap: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Cause {
     UpToDate,
+    Unanswered,
     NobodyThere,
     Rebalancing,
     Missing,
@@ -73,6 +76,12 @@ pub(crate) fn reasons(known: &Known<'_>) -> Vec<Reason> {
         partitions: behind.len(),
         since,
     };
+    if known.has_gap {
+        let says = "A broker does not answer, so that it is not known where the group stands now.";
+        let cure = "It is asked again every few seconds. If this stays, look at Brokers for one that is \
+                    away, and at the topic for a partition without a leader.";
+        return vec![whole(Cause::Unanswered, says, cure, None)];
+    }
     let mut all: Vec<Reason> = known.missing.iter().map(missing).collect();
     if known.standing.is_empty() {
         if all.is_empty() {
@@ -300,7 +309,14 @@ mod tests {
     }
 
     fn known<'a>(state: &'a str, members: usize, standing: &'a [Standing]) -> Known<'a> {
-        Known { now: 100_000, state, members: Some(members), standing, missing: &[] }
+        Known {
+            now: 100_000,
+            state,
+            members: Some(members),
+            standing,
+            missing: &[],
+            has_gap: false,
+        }
     }
 
     fn causes(state: &str, members: usize, standing: &[Standing]) -> Vec<Cause> {
@@ -315,6 +331,8 @@ mod tests {
             causes("Stable", 1, &[of])
         };
         assert_eq!(causes("Stable", 1, &[]), [Cause::NothingCommitted]);
+        let unanswered = reasons(&Known { has_gap: true, ..known("Stable", 1, &[]) });
+        assert_eq!(unanswered.iter().map(|of| of.cause).collect::<Vec<_>>(), [Cause::Unanswered]);
         assert_eq!(causes("Stable", 1, &[standing(0, 50)]), [Cause::UpToDate]);
         assert_eq!(causes("Empty", 0, &[standing(0, 20)]), [Cause::NobodyThere]);
         assert_eq!(

@@ -212,11 +212,13 @@ fn look_up(
         return Err(ErrorCode::UnsupportedVersion);
     }
     let entry = ctx.services.topics.by_name(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let partition = entry.led(asked.partition_index).map_err(|none| none.code())?;
     if let Some(since) = returns {
+        // Consumers read from followers, too.
+        let partition = entry.partition(asked.partition_index).map_err(|none| none.code())?;
         let found = partition.returns_since(since, ctx.now.mono).into();
         return Ok((partition, Looked::Found(found)));
     }
+    let partition = entry.led(asked.partition_index).map_err(|none| none.code())?;
     let group = partition.group().map(|group| group.id());
     if group.is_some_and(|id| deposed.contains(&id)) && is_about_the_end(asked.timestamp) {
         return Err(ErrorCode::NotLeaderOrFollower);
