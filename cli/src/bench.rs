@@ -10,6 +10,7 @@
 mod e2e;
 mod fetch;
 mod link;
+mod noise;
 mod pace;
 mod produce;
 mod tally;

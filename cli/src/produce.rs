@@ -342,7 +342,8 @@ fn producer_settings(settings: &Settings, args: &ProduceArgs) -> Result<Producer
     })
 }
 
-fn compression(text: &str) -> Result<Compression, Failure> {
+/// What people type for a codec.
+pub(crate) fn compression(text: &str) -> Result<Compression, Failure> {
     let (name, level) = text.split_once(':').unwrap_or((text, ""));
     let wrong = || {
         Failure::usage(format!("compression {text}: write none, gzip, snappy, lz4 or zstd[:LEVEL]"))

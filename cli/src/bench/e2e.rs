@@ -19,8 +19,9 @@ use tokio::task::JoinSet;
 
 use super::fetch::Reader;
 use super::link::{Frame, Link};
+use super::noise::Noise;
 use super::pace::{GRACE, Pace, Window};
-use super::produce::{Noise, accepted, request};
+use super::produce::{accepted, request};
 use super::tally::Tally;
 use super::{Common, Site};
 use crate::context::Context;

@@ -1,8 +1,8 @@
 //! `ottla bench produce`: batches to every partition, and the time until they are acknowledged.
 //!
 //! Owns: the batches and who sends them where. Never: retries: a refused batch ends the bench. The
-//! same batch is sent again and again (its values cannot be compressed), so that what is measured
-//! is the broker and not the making of batches.
+//! same batch is sent again and again, so that what is measured is the broker and not the making of
+//! batches.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -14,10 +14,11 @@ use kafka_protocol::messages::{ProduceRequest, ProduceResponse, TopicName};
 use ottla_client::text;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Timestamp;
-use ottla_protocol::records::{BatchBuilder, Codec, Compression, NewRecord};
+use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
 use tokio::task::JoinSet;
 
 use super::link::{Frame, Link};
+use super::noise::Noise;
 use super::pace::{Pace, Window};
 use super::tally::Tally;
 use super::{Common, Site};
@@ -48,6 +49,9 @@ pub(crate) struct ProduceArgs {
     /// Who has the batch when it is acknowledged: all or 1
     #[arg(long, default_value = "all", value_parser = ["all", "1"])]
     acks: String,
+    /// Values are lines of a log in JSON, not noise, and batches are compressed: gzip, snappy, lz4 or zstd
+    #[arg(long, short = 'z', value_name = "CODEC[:LEVEL]")]
+    compression: Option<String>,
 }
 
 impl ProduceArgs {
@@ -75,7 +79,8 @@ pub(super) async fn run(site: &Site, args: &ProduceArgs, window: Window) -> Resu
     if args.clients == 0 || args.in_flight == 0 {
         return Err(Failure::usage("--clients and --in-flight must be above 0"));
     }
-    let batch = Batch::new(args.common.size, args.batch)?;
+    let compression = args.compression.as_deref().map(crate::produce::compression).transpose()?;
+    let batch = Batch::new(args.common.size, args.batch, compression)?;
     let acks = if args.acks == "all" { -1 } else { 1 };
     let mut senders = Vec::new();
     for (leader, partitions) in site.by_leader()? {
@@ -100,7 +105,7 @@ pub(super) async fn run(site: &Site, args: &ProduceArgs, window: Window) -> Resu
 
 /// Writes `records` records in large batches, unmeasured.
 pub(super) async fn fill(site: &Site, size: usize, records: u64) -> Result<(), Failure> {
-    let batch = Batch::new(size, FILL_BATCH_BYTES)?;
+    let batch = Batch::new(size, FILL_BATCH_BYTES, None)?;
     let batches = records.div_ceil(batch.records as u64);
     let (leaders, partitions) = (site.by_leader()?, site.topic.partitions.len() as u64);
     for (leader, led) in leaders {
@@ -147,13 +152,14 @@ impl Sender {
 }
 
 impl Batch {
-    /// As many records with values of `size` bytes as fit in `room`, and one at least.
-    fn new(size: usize, room: usize) -> Result<Self, Failure> {
-        let mut builder = BatchBuilder::new(Compression::new(Codec::None, None));
+    /// As many records with values of `size` bytes as fit in `room`, and one at least; before they are
+    /// compressed, as producers count.
+    fn new(size: usize, room: usize, compression: Option<Compression>) -> Result<Self, Failure> {
+        let mut builder = BatchBuilder::new(compression.unwrap_or(Compression::NONE));
         let mut noise = Noise(0x9e37_79b9_7f4a_7c15);
         let timestamp = Timestamp(Context::clock().now_ms);
         loop {
-            let value = noise.bytes(size);
+            let value = if compression.is_some() { noise.line(size) } else { noise.bytes(size) };
             let record = NewRecord { value: Some(&value), ..NewRecord::at(timestamp) };
             let pushed = builder.push(record);
             pushed.map_err(|error| Failure::usage(format!("--size {size}: {error}")))?;
@@ -165,25 +171,6 @@ impl Batch {
         let built = builder.build();
         let bytes = built.map_err(|error| Failure::usage(format!("--batch {room}: {error}")))?;
         Ok(Self { bytes, records })
-    }
-}
-
-/// Values that no codec makes smaller, the same in every run.
-#[derive(Clone, Debug)]
-pub(super) struct Noise(pub(super) u64);
-
-impl Noise {
-    pub(super) fn bytes(&mut self, count: usize) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(count + 8);
-        while bytes.len() < count {
-            // Marsaglia's xorshift64.
-            self.0 ^= self.0 << 13;
-            self.0 ^= self.0 >> 7;
-            self.0 ^= self.0 << 17;
-            bytes.extend_from_slice(&self.0.to_le_bytes());
-        }
-        bytes.truncate(count);
-        bytes
     }
 }
 
@@ -239,18 +226,16 @@ mod tests {
 
     #[test]
     fn a_batch_holds_what_fits_and_one_at_least() {
-        assert_eq!(Batch::new(1000, 0).unwrap().records, 1);
-        let batch = Batch::new(1000, 16_384).unwrap();
+        assert_eq!(Batch::new(1000, 0, None).unwrap().records, 1);
+        let batch = Batch::new(1000, 16_384, None).unwrap();
         assert_eq!(batch.records, 16);
         assert!(batch.bytes.len() <= 16_384);
     }
 
     #[test]
-    fn noise_is_the_same_in_every_run_and_differs_within_one() {
-        let mut noise = Noise(1);
-        let first = noise.bytes(20);
-        assert_eq!(first, Noise(1).bytes(20));
-        assert_ne!(first, noise.bytes(20));
-        assert_eq!(first.len(), 20);
+    fn a_compressed_batch_has_as_many_records_in_fewer_bytes() {
+        let batch = Batch::new(1000, 16_384, crate::produce::compression("lz4").ok()).unwrap();
+        assert_eq!(batch.records, 16);
+        assert!((4_000..11_000).contains(&batch.bytes.len()), "{} bytes", batch.bytes.len());
     }
 }

@@ -14,8 +14,8 @@ use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::NewRecord;
 use tokio::task::JoinSet;
 
+use super::noise::Noise;
 use super::pace::Window;
-use super::produce::Noise;
 use super::tally::Tally;
 use super::{Common, Site};
 use crate::context::Context;

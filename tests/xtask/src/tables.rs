@@ -61,6 +61,7 @@ fn table(root: &Path, name: &str) -> Result<String> {
             &results(root, "perf-fsync.json")?,
         ),
         "transactions" => perf::transactions(&results(root, "perf-transactions.json")?),
+        "compressed" => perf::compressed(&results(root, "perf-compressed.json")?),
         "secure" => perf::secure(&results(root, "perf-secure.json")?),
         "ping" => perf::ping(&results(root, "perf-ping.json")?),
         "copies" => perf::copies(&results(root, "copies.json")?),

@@ -47,6 +47,7 @@ const TRANSACTIONS: &[(&str, &str)] = &[
     ("txn-1p", "one producer, one partition"),
     ("txn-10p", "one producer, a record to each of ten partitions"),
     ("txn-8-producers", "eight producers, one partition each"),
+    ("txn-8-eager", "the same, and Kafka pauses for 1 ms"),
 ];
 /// What a transaction takes, and what it costs.
 const COMMITS: &[Figure] = &[
@@ -150,6 +151,13 @@ pub(super) fn transactions(data: &Value) -> Result<String> {
     let of = |(row, words): &(&str, &str)| compared(&data["rows"][*row], words, COMMITS);
     let rows: Vec<_> = TRANSACTIONS.iter().flat_map(of).collect();
     let header = ["ten records in a transaction", "figure", "Kafka", "Ottla", "Ottla / Kafka"];
+    Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
+}
+
+/// Compressed batches that no generator has to make again and again.
+pub(super) fn compressed(data: &Value) -> Result<String> {
+    let rows = compared(&data["rows"]["produce-lz4-made-once"], "JSON in lz4", &[CPU_GB, RECORDS]);
+    let header = ["batches made once", "figure", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
