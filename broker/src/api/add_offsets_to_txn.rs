@@ -2,7 +2,7 @@
 //!
 //! Behaviour: the partition of `__consumer_offsets` that has the group joins the transaction, so that its
 //! end reaches the group's coordinator. Clients of version 2 of transactions do without (KIP-890).
-//! Differences from Apache Kafka: none known.
+//! Differences from Apache Kafka: it waits for the end of the last transaction, as AddPartitionsToTxn does.
 
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_coordinator::shard::Producer;

@@ -142,8 +142,16 @@ async fn verify(ctx: &RequestContext, commit: &Commit) -> Result<Enquiry, ErrorC
         // Anew each time: the marker that an earlier question waited for has voided that.
         let enquiry = services.groups.enquire(&commit.request.group_id, commit.producer.id);
         let enquiry = enquiry.map_err(|error| error.code())?;
-        let Err(code) = ask(ctx, commit).await else { return Ok(enquiry) };
+        let asked = ask(ctx, commit).await;
         let now = services.clock.now().mono;
+        let code = match asked {
+            // The answer waited for the marker of the last transaction; the epoch tells this one from it.
+            Ok(()) if enquiry.is_overtaken() && ctx.version >= ADDS_FROM && now < deadline => {
+                continue;
+            }
+            Ok(()) => return Ok(enquiry),
+            Err(code) => code,
+        };
         if code != ErrorCode::CoordinatorLoadInProgress || now >= deadline {
             return Err(code);
         }

@@ -13,7 +13,9 @@ use ottla_protocol::model::ProducerId;
 pub struct Enquiry(Arc<AtomicBool>);
 
 impl Enquiry {
-    pub(super) fn is_overtaken(&self) -> bool {
+    /// Whether a marker has come since, or the shard is gone.
+    #[must_use]
+    pub fn is_overtaken(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
