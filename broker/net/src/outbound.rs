@@ -29,6 +29,8 @@ use ottla_platform::stream::Stream;
 const PARTS_MAX: usize = 64;
 /// How much of a file range one `sendfile`, or one read of a cold file, asks for.
 const CHUNK_MAX: usize = 512 * 1024;
+/// What the log reads to find a batch.
+const ONE_LOOK_MAX: usize = 16 * 1024;
 
 /// What an attempt to send a file came to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -158,7 +160,9 @@ impl Outbound {
             return self.replace_head(bytes).map(|()| Sent::Some);
         };
         let chunk = len.min(CHUNK_MAX);
-        if !is_cached(os_file, position + chunk as u64 - 1) {
+        // The last byte alone may be cached because the log has looked at the batch behind it.
+        let is_here = |at: usize| is_cached(os_file, position + at as u64);
+        if !(is_here(chunk - 1) && (chunk <= ONE_LOOK_MAX || is_here(chunk / 2))) {
             self.ahead.get_or_insert_default().found_cold(file, &(position..position + len as u64));
             self.load(file, position, chunk);
             return Ok(Sent::Some);
