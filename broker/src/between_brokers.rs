@@ -42,7 +42,7 @@ impl Edge for Services {
             } else {
                 dispatch::passed_on(&ctx, key, body)
             };
-            answered(&ctx, takes_pause, dispatched.outcome().await)
+            answered(&ctx, takes_pause, dispatched.outcome().await).await
         })
     }
 

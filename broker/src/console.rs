@@ -32,9 +32,6 @@ use crate::visitor::{ConnectionInfo, Visitor};
 
 /// By which quotas and logs know these requests.
 const CLIENT_ID: &str = "ottla-console";
-/// A larger answer may have records that are yet to come from a disk: the threads that serve clients do not
-/// wait for that.
-const SMALL: usize = 16 * 1024;
 /// For an answer over a link between brokers.
 const WITHIN: Duration = Duration::from_secs(30);
 
@@ -236,7 +233,7 @@ impl Caller for Viewer {
             let (mut ids, now) = (ClientIds::default(), services.clock.now());
             let frame = framed(&question);
             let asked = dispatch::request(&services, &connection, &mut ids, frame, now);
-            answer(asked.outcome().await, question.lane).await
+            answer(&services, asked.outcome().await, question.lane).await
         })
     }
 }
@@ -280,7 +277,7 @@ impl Caller for Itself {
             }
             let ctx = context(&services, connection, api_version, body.len());
             let dispatched = dispatch::between_brokers(&ctx, api_key, body)?;
-            answer(dispatched.outcome().await, lane).await
+            answer(&services, dispatched.outcome().await, lane).await
         })
     }
 }
@@ -322,23 +319,20 @@ fn framed(question: &Question) -> Bytes {
     frame.freeze()
 }
 
-async fn answer(outcome: Outcome, lane: Option<Lane>) -> Result<Bytes, String> {
+async fn answer(
+    services: &Services,
+    outcome: Outcome,
+    lane: Option<Lane>,
+) -> Result<Bytes, String> {
     let frame = match outcome {
         Outcome::Write(frame) => frame,
         Outcome::Silent => return Ok(Bytes::new()),
         Outcome::Disconnect(reason) => return Err(reason),
     };
-    let is_small = frame.len() <= SMALL;
-    let copy = move || {
-        let mut bytes = BytesMut::with_capacity(frame.len());
-        frame.copy_to(&mut bytes);
-        bytes.freeze()
-    };
-    if is_small {
-        return Ok(copy());
-    }
-    match lane {
-        Some(lane) => lane.work(copy).await.ok_or_else(|| "reading failed".to_owned()),
-        None => tokio::task::spawn_blocking(copy).await.map_err(|error| error.to_string()),
+    match lane.filter(|_| frame.is_long()) {
+        Some(lane) => {
+            lane.work(move || frame.to_bytes()).await.ok_or_else(|| "reading failed".to_owned())
+        }
+        None => frame.into_bytes(&services.host).await.map_err(|error| error.to_string()),
     }
 }

@@ -20,11 +20,12 @@ TOPIC, GROUP, CLIENT = "payments", "billing", "billing-1"
 class Program:
     """An application with one consumer, which does something with each record."""
 
-    def __init__(self, bootstrap: str, work: Callable[[dict], None], **settings: object) -> None:
+    def __init__(self, bootstrap: str, work: Callable[[dict], object], **settings: object) -> None:
         self.consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": GROUP, "client.id": CLIENT, "auto.offset.reset": "earliest",
                                   "enable.auto.commit": False, **{key.replace("_", "."): value for key, value in settings.items()}})
         self.consumer.subscribe([TOPIC])
         self.work, self.ends, self.done = work, threading.Event(), 0
+        self.keeps: Producer | None = None
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
 

@@ -49,7 +49,6 @@ pub(crate) async fn readings(
     let mut found = BTreeMap::new();
     for (name, asked) in by_topic {
         let Ok((name, _)) = sample.topic(name) else { continue };
-        // A broker of another version may not tell it.
         let Ok(returns) = returns_since(itself, sample, name, &asked).await else { continue };
         for (partition, returns) in returns {
             found.insert((name.clone(), partition), Reading::of(returns));

@@ -20,6 +20,9 @@ use crate::problem::Problem;
 
 /// Longer than a controller takes that has to elect another one first.
 const PATIENCE: Duration = Duration::from_secs(35);
+/// On a busy machine a lane gets little of the processor. Another broker's silence ends sooner, with its
+/// link.
+const PATIENCE_IN_LANE: Duration = Duration::from_secs(300);
 
 /// By which a Fetch says that no application depends on it.
 pub(crate) const ONLOOKER: i32 = -2;
@@ -99,7 +102,8 @@ impl User {
         encoded.map_err(|error| Problem::invalid(format!("{name}: {error}")))?;
         let (body, lane) = (body.freeze(), self.lane.clone());
         let question = Question { node, api_key: Q::KEY, api_version: version, body, lane };
-        let deadline = self.clock.now().mono.plus(PATIENCE);
+        let patience = if self.lane.is_some() { PATIENCE_IN_LANE } else { PATIENCE };
+        let deadline = self.clock.now().mono.plus(patience);
         let answer = tokio::select! {
             biased;
             answer = self.caller.call(question) => answer,

@@ -5,6 +5,7 @@
 //! group's offsets by the broker before; the log itself the broker reads on its own behalf.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, MetadataRequest, TopicName};
 use ottla_coordinator::group::{OffsetValue, RecordKey};
+use ottla_coordinator::shard::partition_for;
 use ottla_protocol::model::MonoTime;
 use ottla_protocol::records::BatchIter;
 use parking_lot::Mutex;
@@ -22,10 +24,9 @@ use crate::ask::{ONLOOKER, User, text};
 use crate::offsets::offsets_at;
 use crate::problem::{self, Problem};
 use crate::room::Room;
-use crate::sample::{Partition, Place, Topic};
+use crate::sample::{OFFSETS, Partition, Place, Topic};
 use crate::turns::Turns;
 
-const OFFSETS: &str = "__consumer_offsets";
 /// Of that log, for one question.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 const ROUND_BYTES: i32 = 4 * 1024 * 1024;
@@ -119,12 +120,6 @@ impl Pasts {
     }
 }
 
-/// Java's `String.hashCode`, by which a group finds its partition.
-fn java_hash(text: &str) -> i32 {
-    text.encode_utf16()
-        .fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
-}
-
 /// What a group has committed since `since`, in milliseconds since 1970; -2 is the start of the log.
 async fn commits(
     (itself, room): (&User, &Room),
@@ -138,9 +133,9 @@ async fn commits(
         .with_allow_auto_topic_creation(false);
     let topic = itself.ask(12, &request).await?.topics.into_iter().next();
     let partitions = topic.map(|topic| topic.partitions).unwrap_or_default();
-    let Ok(count @ 1..) = i32::try_from(partitions.len()) else { return Ok(Commits::new()) };
-    // Java has no absolute value for the least number, and takes 0.
-    let index = java_hash(group).checked_abs().unwrap_or(0) % count;
+    let count = u32::try_from(partitions.len()).ok().and_then(NonZeroU32::new);
+    let Some(count) = count else { return Ok(Commits::new()) };
+    let index = partition_for(group, count).get();
     let leader = partitions.iter().find(|of| of.partition_index == index);
     let leader = leader.map_or(-1, |of| of.leader_id.0);
     let topic = Topic { partitions: vec![led(index, leader)], ..Topic::default() };
@@ -337,12 +332,6 @@ mod tests {
     use super::*;
     use crate::pretended::Cluster;
     use ottla_platform::clock::{Clock, ManualClock};
-
-    #[test]
-    fn groups_are_in_the_partition_that_java_says() {
-        assert_eq!(java_hash("orders-service"), 23_943_117);
-        assert_eq!((java_hash(""), java_hash("ab"), java_hash("ä")), (0, 3105, 228));
-    }
 
     #[tokio::test]
     async fn a_group_does_not_wait_for_what_is_read_about_another() {

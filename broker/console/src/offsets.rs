@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use kafka_protocol::messages::{ListOffsetsRequest, TopicName};
@@ -54,38 +55,39 @@ async fn listed(
     times: impl Iterator<Item = (i32, i64)>,
     isolation: i8,
 ) -> Result<Vec<ListOffsetsPartitionResponse>, Problem> {
-    let led = times.filter_map(|(partition, time)| {
-        let of = topic.partition(partition).filter(|of| of.leader >= 0)?;
-        Some((of.leader, partition, time))
-    });
-    listed_by(user, name, led.collect(), isolation).await
-}
-
-/// What brokers say, each of a partition at a time.
-async fn listed_by(
-    user: &User,
-    name: &str,
-    questions: Vec<(i32, i32, i64)>,
-    isolation: i8,
-) -> Result<Vec<ListOffsetsPartitionResponse>, Problem> {
-    let mut by_node: BTreeMap<i32, Vec<ListOffsetsPartition>> = BTreeMap::new();
-    for (node, partition, time) in questions {
-        let asked = ListOffsetsPartition::default().with_partition_index(partition);
-        by_node.entry(node).or_default().push(asked.with_timestamp(time));
+    let mut by_leader: BTreeMap<i32, Vec<(i32, i64)>> = BTreeMap::new();
+    for (partition, time) in times {
+        if let Some(of) = topic.partition(partition).filter(|of| of.leader >= 0) {
+            by_leader.entry(of.leader).or_default().push((partition, time));
+        }
     }
     let mut said = Vec::new();
-    for (node, partitions) in by_node {
-        let asked = ListOffsetsTopic::default()
-            .with_name(TopicName(text(name)))
-            .with_partitions(partitions);
-        let request = ListOffsetsRequest::default()
-            .with_replica_id((-1).into())
-            .with_isolation_level(isolation)
-            .with_topics(vec![asked]);
-        let answer = user.ask_node(node, 7, &request).await?;
-        said.extend(answer.topics.into_iter().flat_map(|topic| topic.partitions));
+    for (leader, times) in by_leader {
+        said.extend(listed_by(user, leader, name, &times, isolation).await?);
     }
     Ok(said)
+}
+
+/// What one broker says of partitions, each at its time.
+async fn listed_by(
+    user: &User,
+    node: i32,
+    name: &str,
+    times: &[(i32, i64)],
+    isolation: i8,
+) -> Result<Vec<ListOffsetsPartitionResponse>, Problem> {
+    let partitions = times.iter().map(|(index, time)| {
+        ListOffsetsPartition::default().with_partition_index(*index).with_timestamp(*time)
+    });
+    let asked = ListOffsetsTopic::default()
+        .with_name(TopicName(text(name)))
+        .with_partitions(partitions.collect());
+    let request = ListOffsetsRequest::default()
+        .with_replica_id((-1).into())
+        .with_isolation_level(isolation)
+        .with_topics(vec![asked]);
+    let answer = user.ask_node(node, 7, &request).await?;
+    Ok(answer.topics.into_iter().flat_map(|topic| topic.partitions).collect())
 }
 
 /// The first offset at or after a time, of each partition that has one; -1 and -2 are the end and the start.
@@ -155,6 +157,8 @@ pub(crate) struct Returns {
 }
 
 impl Returns {
+    const UNTOLD: Self = Self { offset: -1, times: 0, watched_seconds: 0 };
+
     /// What two replicas have seen together: that nobody came back holds only for as long as both looked.
     fn with(self, other: Self) -> Self {
         let watched_seconds = self.watched_seconds.min(other.watched_seconds);
@@ -172,19 +176,28 @@ pub(crate) async fn returns_since(
 ) -> Result<BTreeMap<i32, Returns>, Problem> {
     let (_, topic) = sample.topic(name)?;
     let has_racks = sample.brokers.iter().any(|broker| broker.rack.is_some());
-    let mut questions = Vec::new();
+    let mut by_node: BTreeMap<i32, Vec<(i32, i64)>> = BTreeMap::new();
     for (index, since) in places {
         let Some(of) = topic.partition(*index).filter(|of| of.leader >= 0) else { continue };
         let followers = of.in_sync.iter().filter(|node| has_racks && **node != of.leader);
-        let nodes = followers.chain([&of.leader]);
-        questions.extend(nodes.map(|node| (*node, *index, RETURNS.saturating_add(*since))));
+        for node in followers.chain([&of.leader]) {
+            by_node.entry(*node).or_default().push((*index, RETURNS.saturating_add(*since)));
+        }
     }
+    let asked =
+        by_node.iter().map(|(node, times)| listed_by(itself, *node, name, times, UNCOMMITTED));
     let mut known: BTreeMap<i32, Returns> = BTreeMap::new();
-    for of in listed_by(itself, name, questions, UNCOMMITTED).await? {
-        if of.error_code == 0 {
-            let (offset, times, watched_seconds) = (of.offset, of.timestamp, of.leader_epoch);
-            let seen = Returns { offset, times, watched_seconds };
-            known.entry(of.partition_index).and_modify(|all| *all = all.with(seen)).or_insert(seen);
+    for (times, said) in by_node.values().zip(join_all(asked).await) {
+        // A broker of another version may not tell it.
+        let said = said.unwrap_or_default();
+        for (index, _) in times {
+            let told = said.iter().find(|of| of.partition_index == *index && of.error_code == 0);
+            let seen = told.map_or(Returns::UNTOLD, |of| Returns {
+                offset: of.offset,
+                times: of.timestamp,
+                watched_seconds: of.leader_epoch,
+            });
+            known.entry(*index).and_modify(|all| *all = all.with(seen)).or_insert(seen);
         }
     }
     Ok(known)

@@ -30,8 +30,9 @@ use crate::span::{FOREVER, Span};
 /// What one request of the page may take.
 const TIME_MAX: Duration = Duration::from_millis(300);
 const BYTES_MAX: usize = 16 * 1024 * 1024;
-/// What one round asks for in all, and of each partition at least. A search asks for more: to find a range
-/// keeps a thread from clients, and as long for a short one as for a long one.
+/// What one round asks for in all, and of each partition at least. A search asks its own broker for more:
+/// to find a range keeps a thread from clients, as long for a short one as for a long one. Between brokers a
+/// long answer would hold up replication.
 const ROUND_BYTES: i32 = 1024 * 1024;
 const SEARCH_ROUND_BYTES: i32 = 8 * 1024 * 1024;
 const PARTITION_BYTES: i32 = 64 * 1024;
@@ -48,6 +49,8 @@ const UNCOMMITTED: i8 = 0;
 pub(crate) struct Reading<'a> {
     pub(crate) user: &'a User,
     pub(crate) room: &'a Room,
+    /// The broker that this runs in.
+    pub(crate) here: i32,
     pub(crate) name: &'a str,
     pub(crate) topic: &'a Topic,
     pub(crate) needle: Option<Arc<Needle>>,
@@ -116,6 +119,21 @@ impl Reading<'_> {
         }
     }
 
+    const fn round_bytes(&self, leader: i32) -> i32 {
+        if self.needle.is_some() && leader == self.here { SEARCH_ROUND_BYTES } else { ROUND_BYTES }
+    }
+
+    /// What is asked for of one of so many partitions: more than a page does only as far as the span has it.
+    fn bytes_for(&self, index: i32, span: Span, partitions: usize) -> i32 {
+        let count = i32::try_from(partitions).unwrap_or(i32::MAX).max(1);
+        let least = (ROUND_BYTES / count).max(PARTITION_BYTES);
+        let Some(of) = self.topic.partition(index) else { return least };
+        let records = of.start.zip(of.end).map_or(0, |(start, end)| end - start);
+        let each = of.bytes.checked_div(records).unwrap_or(0);
+        let left = (span.high - span.next).saturating_mul(each + each / 4);
+        i32::try_from(left).unwrap_or(i32::MAX).min(self.round_bytes(of.leader) / count).max(least)
+    }
+
     const fn lane(&self) -> &Lane {
         self.room.lane(self.needle.is_some())
     }
@@ -151,9 +169,6 @@ impl Reading<'_> {
         wait_ms: i32,
     ) -> Result<Vec<Piece>, Problem> {
         let mut asked: BTreeMap<(i32, i8), Vec<FetchPartition>> = BTreeMap::new();
-        let count = i32::try_from(due.len()).unwrap_or(i32::MAX);
-        let round_bytes = if self.needle.is_some() { SEARCH_ROUND_BYTES } else { ROUND_BYTES };
-        let each = (round_bytes / count.max(1)).max(PARTITION_BYTES);
         for index in due {
             let leader = self.topic.partition(*index).map_or(-1, |of| of.leader);
             if leader < 0 {
@@ -164,7 +179,7 @@ impl Reading<'_> {
             let partition = FetchPartition::default()
                 .with_partition(*index)
                 .with_fetch_offset(span.next)
-                .with_partition_max_bytes(each);
+                .with_partition_max_bytes(self.bytes_for(*index, *span, due.len()));
             asked.entry((leader, isolation)).or_default().push(partition);
         }
         // Nobody waits at one door while there is something behind another.
@@ -178,7 +193,7 @@ impl Reading<'_> {
                 .with_replica_id(ONLOOKER.into())
                 .with_max_wait_ms(wait_ms)
                 .with_min_bytes(i32::from(wait_ms > 0))
-                .with_max_bytes(round_bytes)
+                .with_max_bytes(self.round_bytes(leader))
                 .with_isolation_level(isolation)
                 .with_session_epoch(-1)
                 .with_topics(vec![topic]);
@@ -416,6 +431,7 @@ mod tests {
         let reading = Reading {
             user: &user,
             room: &room,
+            here: 1,
             name: "t",
             topic: &topic,
             needle: needle.map(Arc::new),
@@ -427,6 +443,26 @@ mod tests {
         let read = reading.go_on(&mut spans).await.unwrap();
         let (worked, rested) = *times.0.lock();
         (read.seen, worked, rested)
+    }
+
+    #[test]
+    fn a_search_asks_its_own_broker_for_more_as_far_as_it_looks() {
+        let clock: Clock = Arc::new(Times::default());
+        let (user, room) = (User::new(Arc::new(Log::default()), &clock), Room::default());
+        let (start, end, bytes) = (Some(0), Some(1_000_000), 1_000_000_000);
+        let led = |leader| {
+            let (replicas, in_sync) = Default::default();
+            Partition { index: leader, leader, replicas, in_sync, start, end, bytes }
+        };
+        let topic = Topic { partitions: vec![led(1), led(2)], ..Topic::default() };
+        let needle = Needle::new(&Find { text: "x".to_owned(), ..Find::default() }).map(Arc::new);
+        let (user, room, topic, name) = (&user, &room, &topic, "t");
+        let (here, backwards, limit, wait_ms) = (1, false, 100, 0);
+        let search = Reading { user, room, here, name, topic, needle, backwards, limit, wait_ms };
+        let asked = |index, high| search.bytes_for(index, Span { low: 0, next: 0, high }, 1);
+        assert_eq!(asked(1, FOREVER), SEARCH_ROUND_BYTES);
+        assert_eq!((asked(1, 2000), asked(1, 10)), (2_500_000, ROUND_BYTES));
+        assert_eq!(asked(2, FOREVER), ROUND_BYTES, "another broker leads it");
     }
 
     #[tokio::test]

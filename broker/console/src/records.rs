@@ -74,6 +74,7 @@ pub(crate) async fn read(asking: &Asking, wanted: Wanted) -> Result<Value, Probl
     let reading = Reading {
         user: &asking.user,
         room: &asking.room,
+        here: asking.host.facts().node_id.0,
         name: &wanted.topic,
         topic,
         needle,

@@ -4,6 +4,7 @@
 //! everything. Never: decides when one is taken (`sampler`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -14,6 +15,7 @@ use kafka_protocol::messages::{
     DescribeLogDirsRequest, ListGroupsRequest, ListOffsetsRequest, MetadataRequest,
     MetadataResponse, OffsetFetchRequest, TopicName,
 };
+use ottla_coordinator::shard::partition_for;
 use ottla_security::acl::{CLUSTER_NAME, ResourceKind};
 
 use crate::ask::{User, text};
@@ -22,6 +24,9 @@ use crate::told::Told;
 
 /// Groups whose offsets are asked for at once.
 const GROUPS_AT_ONCE: usize = 500;
+
+/// Whoever leads a partition of it coordinates the groups there.
+pub(crate) const OFFSETS: &str = "__consumer_offsets";
 
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
@@ -113,8 +118,13 @@ impl Topic {
         self.partitions.iter().map(|of| of.bytes).sum()
     }
 
-    fn ends(&self) -> i64 {
-        self.partitions.iter().filter_map(|of| of.end).sum()
+    /// Records since then, in the partitions whose end was known both times.
+    fn grown_since(&self, before: &Self) -> i64 {
+        let grown = |of: &Partition| {
+            let old = before.partition(of.index).map_or(Some(0), |old| old.end);
+            Some((of.end? - old?).max(0))
+        };
+        self.partitions.iter().filter_map(grown).sum()
     }
 
     pub(crate) fn partition(&self, index: i32) -> Option<&Partition> {
@@ -177,28 +187,38 @@ impl Sample {
         group.is_unanswered || read.any(|of| of.start.zip(of.end).is_none())
     }
 
-    /// A coordinator that is silent has neither lost its groups nor their offsets.
+    /// Whether whoever would list this group now has not: it is silent, reads its log, or is yet to be
+    /// elected.
+    fn is_unlisted(&self, name: &str, group: &Group) -> bool {
+        let partitions = self.topics.get(OFFSETS).map_or(&[][..], |topic| &topic.partitions);
+        let count = u32::try_from(partitions.len()).ok().and_then(NonZeroU32::new);
+        let index = count.and_then(|count| usize::try_from(partition_for(name, count).get()).ok());
+        let leader = index.map_or(group.coordinator, |index| partitions[index].leader);
+        leader < 0 || self.unlisted.contains(&leader)
+    }
+
+    /// A broker that is silent has lost neither groups nor offsets, and no lag has shrunk by it.
     fn keep_unanswered(&mut self, before: &Self) {
-        if !self.has_gaps() {
-            return;
-        }
+        let mut has_kept = false;
         for (name, old) in &before.groups {
-            // Whoever has taken over from a broker that is gone may still be reading its log.
-            let is_gone = self.brokers.iter().all(|broker| broker.id != old.coordinator);
-            let is_unlisted =
-                self.unlisted.contains(&old.coordinator) || is_gone && !self.unlisted.is_empty();
-            match self.groups.get_mut(name) {
-                Some(group) if group.is_unanswered => {
-                    (group.commits, group.lag) = (old.commits.clone(), old.lag);
-                }
-                None if is_unlisted => {
-                    let kept = Group { is_unanswered: true, ..old.clone() };
-                    self.groups.insert(Arc::clone(name), kept);
-                }
-                _ => {}
+            let listed = self.groups.get(name);
+            if listed.map_or_else(|| self.is_unlisted(name, old), |group| group.is_unanswered) {
+                let (commits, lag) = (old.commits.clone(), old.lag);
+                let kept =
+                    Group { commits, lag, is_unanswered: true, ..listed.unwrap_or(old).clone() };
+                self.groups.insert(Arc::clone(name), kept);
+                has_kept = true;
             }
         }
-        self.add_lag();
+        if has_kept {
+            self.add_lag();
+        }
+        for (name, old) in &before.groups {
+            let has_gap = self.groups.get(name).is_some_and(|group| self.has_gap_for(group));
+            if has_gap && let Some(group) = self.groups.get_mut(name) {
+                group.lag = group.lag.max(old.lag);
+            }
+        }
     }
 
     /// What somebody gets who may describe only some things, as Kafka's own answers would leave them out.
@@ -243,7 +263,7 @@ impl Sample {
             return;
         }
         for (name, topic) in &mut self.topics {
-            let grown = before.topics.get(name).map(|old| (topic.ends() - old.ends()).max(0));
+            let grown = before.topics.get(name).map(|old| topic.grown_since(old));
             topic.records_per_second = grown.map(|records| records as f64 / seconds);
         }
     }
@@ -514,7 +534,8 @@ mod tests {
 
     #[test]
     fn what_a_broker_does_not_answer_stays_as_it_was_and_is_marked() {
-        let before = sample(1000, 20);
+        let mut before = sample(1000, 20);
+        before.add_lag();
         assert!(!before.has_gaps() && !before.has_gap_for(&before.groups["behind"]));
         // Its offsets are not told.
         let mut look = sample(0, 50);
@@ -533,7 +554,25 @@ mod tests {
         // The end of what it reads is not.
         let mut look = sample(0, 60);
         look.topics.get_mut("t").unwrap().partitions[0].end = None;
+        let look = look.after(Some(&before), 3000);
         assert!(look.has_gaps() && look.has_gap_for(&look.groups["behind"]));
+        assert_eq!(look.groups["behind"].lag, Some(8));
+        let again = sample(0, 70).after(Some(&look), 5000);
+        assert_eq!(again.topics["t"].records_per_second, Some(0.0), "not all that it has");
+    }
+
+    #[test]
+    fn groups_stay_while_their_coordinator_changes() {
+        let kept = |leader, unlisted: &[i32]| {
+            let mut look =
+                Sample { groups: BTreeMap::new(), unlisted: unlisted.to_vec(), ..sample(0, 20) };
+            let mut offsets = look.topics["t"].clone();
+            offsets.partitions[0].leader = leader;
+            look.topics.insert(Arc::from(OFFSETS), offsets);
+            look.after(Some(&sample(1000, 20)), 3000).groups.len()
+        };
+        assert_eq!((kept(-1, &[]), kept(2, &[2])), (3, 3), "nobody leads; another one loads");
+        assert_eq!(kept(2, &[1]), 0, "whoever has them now lists none");
     }
 
     #[test]

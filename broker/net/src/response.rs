@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
+use ottla_platform::host::{Host, Unfinished};
 use ottla_protocol::frame::ResponseHead;
 use ottla_protocol::rope::{self, EncodeError, Rope};
 use ottla_replication::home::Home;
@@ -15,6 +16,7 @@ use ottla_storage::fs::File;
 
 /// Slices up to this length are copied between the encoded fields: cheaper than a segment each.
 const COPIED_MAX: usize = 1024;
+const SHORT_MAX: usize = 16 * 1024;
 
 /// A part of a response.
 #[derive(Clone, Debug)]
@@ -101,7 +103,34 @@ impl ResponseFrame {
         Self { len: frame.len(), segments: vec![Segment::Bytes(frame)] }
     }
 
-    /// The frame's bytes; answers that are passed on refer to no files.
+    /// Whether it may have records that are yet to come from a disk, or takes long to copy: the threads that
+    /// serve clients do not wait for that.
+    #[must_use]
+    pub const fn is_long(&self) -> bool {
+        self.len > SHORT_MAX
+    }
+
+    /// The frame in one piece. Waits for the disk.
+    #[must_use]
+    pub fn to_bytes(&self) -> Bytes {
+        let mut bytes = BytesMut::with_capacity(self.len);
+        self.copy_to(&mut bytes);
+        bytes.freeze()
+    }
+
+    /// The same; a long one is read where that holds up nobody.
+    ///
+    /// # Errors
+    /// The broker stops.
+    pub async fn into_bytes(self, host: &Host) -> Result<Bytes, Unfinished> {
+        if self.is_long() {
+            host.on_disk(move || self.to_bytes()).await
+        } else {
+            Ok(self.to_bytes())
+        }
+    }
+
+    /// Appends the frame's bytes. Waits for the disk.
     pub fn copy_to(&self, to: &mut BytesMut) {
         for segment in &self.segments {
             match segment {

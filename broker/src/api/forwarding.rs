@@ -249,20 +249,21 @@ impl PassedOn {
 ///
 /// # Errors
 /// The request is none that is passed on.
-pub(crate) fn answered(
+pub(crate) async fn answered(
     ctx: &RequestContext,
     takes_pause: bool,
     outcome: Outcome,
 ) -> Result<Bytes, ControlError> {
     match outcome {
         Outcome::Write(frame) => {
-            let mut answer = BytesMut::with_capacity(frame.len());
-            frame.copy_to(&mut answer);
+            let frame = frame.into_bytes(&ctx.services.host).await;
+            let frame =
+                frame.map_err(|error| refused(ErrorCode::UnknownServerError, error.to_string()))?;
             let now = ctx.services.clock.now().mono;
             let paused = ctx.connection.visitor.paused_until().filter(|_| takes_pause);
             let pause = paused.map_or(Duration::ZERO, |until| until.since(now));
             let end = ctx.services.metadata.image().end();
-            Ok(Answered { end, pause, frame: answer.freeze() }.pack())
+            Ok(Answered { end, pause, frame }.pack())
         }
         Outcome::Silent => Ok(Bytes::new()),
         Outcome::Disconnect(reason) => Err(refused(ErrorCode::InvalidRequest, reason)),
