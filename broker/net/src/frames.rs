@@ -126,7 +126,7 @@ mod tests {
         assert_ne!(other.as_ref().as_ptr(), place, "a part of it is still in use");
         assert_eq!(&part[..], [1, 1, 1, 1, 1, 2, 2, 2, 2, 2]);
         drop(part);
-        for (size, room) in [(FRAME_MIN, FRAME_MIN), (600_000, 10 * STEP)] {
+        for (size, room) in [(FRAME_MIN, FRAME_MIN), (700_000, 11 * STEP)] {
             assert_eq!(pool.begin(size, &[]).unwrap().bytes.capacity(), room, "it has its own");
         }
         let next = pool.begin(510_000, &[3]).unwrap();
