@@ -34,7 +34,6 @@ mod raft_codec;
 mod server;
 pub mod settings;
 mod shared;
-mod throttle;
 mod traffic;
 mod wire;
 
@@ -57,10 +56,10 @@ pub use groups::{
 };
 pub use hello::{MAGIC, PeerInfo};
 pub use network::GroupNetwork;
+pub use ottla_leaders::throttle::{Throttle, ThrottleSettings, ThrottledReplicas};
 pub use raft_codec::SnapshotMeta;
 pub use settings::PeerSettings;
 pub use shared::{PeerProblem, WallClock};
-pub use throttle::{Throttle, ThrottleSettings, ThrottledReplicas};
 pub use traffic::Traffic;
 pub use wire::CodecError;
 

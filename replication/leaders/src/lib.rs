@@ -1,4 +1,4 @@
-//! Which brokers are alive, who leads each group, and who stands for election next.
+//! Which brokers are alive, who leads each group, who stands for election next, and how fast others catch up.
 //!
 //! Owns: what this broker has heard of the others, and what follows from it, over time that is given. Never:
 //! a socket, a log, or Raft: `ottla-replication` carries out what is decided here.
@@ -7,6 +7,7 @@ pub mod driver;
 pub mod leadership;
 pub mod liveness;
 pub mod pace;
+pub mod throttle;
 
 use std::fmt;
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use ottla_leaders::throttle::Throttle;
 use ottla_protocol::model::{MonoTime, NodeId, Timestamp, Uuid};
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
@@ -21,7 +22,6 @@ use super::error::{LinkError, Refusal};
 use super::groups::Groups;
 use super::hello::PeerInfo;
 use super::settings::PeerSettings;
-use super::throttle::Throttle;
 use super::traffic::Counts;
 use crate::leadership::{Announcement, LeadershipTable};
 use crate::liveness::{Liveness, PeerLiveness};

@@ -9,11 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ottla_leaders::pace::Pace;
 use ottla_protocol::model::{MonoTime, NodeId, PartitionId, Uuid};
 use parking_lot::Mutex;
 
-use crate::raft::GroupId;
+use crate::GroupId;
+use crate::pace::Pace;
 
 /// A wait is looked at again this often, so that another rate is felt.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -61,7 +61,9 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    pub(crate) fn new(me: NodeId) -> Self {
+    /// Of this node; it holds back nothing yet.
+    #[must_use]
+    pub fn new(me: NodeId) -> Self {
         Self { me, state: Mutex::default() }
     }
 
@@ -75,13 +77,7 @@ impl Throttle {
     }
 
     /// Takes `bytes` that go to `node` to catch up, and says how long to wait before they do.
-    pub(crate) fn take(
-        &self,
-        group: &GroupId,
-        node: NodeId,
-        bytes: u64,
-        now: MonoTime,
-    ) -> Duration {
+    fn take(&self, group: &GroupId, node: NodeId, bytes: u64, now: MonoTime) -> Duration {
         let mut state = self.state.lock();
         let State { settings, as_leader, to } = &mut *state;
         let named = |of: &BTreeMap<Uuid, ThrottledReplicas>, node| {
@@ -101,7 +97,7 @@ impl Throttle {
     }
 
     /// Waits until `bytes` more may go to `node`.
-    pub(crate) async fn wait(
+    pub async fn wait(
         &self,
         group: &GroupId,
         node: NodeId,
