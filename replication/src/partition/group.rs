@@ -14,7 +14,8 @@ use ottla_config::topic::Durability;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Now, Offset};
 use ottla_protocol::records::{Batch, HEADER};
 use ottla_storage::{
-    AppendError, AppendInfo, DeletedSegment, LeaderAppend, LogError, LogSlice, MinOneBatch,
+    AppendError, AppendInfo, DeletedSegment, LeaderAppend, LeaderBatch, LogError, LogSlice,
+    MinOneBatch,
 };
 use parking_lot::MutexGuard;
 
@@ -194,16 +195,21 @@ impl Partition {
         Ok(Ok(info))
     }
 
-    /// Appends a batch as the leader has it.
-    pub(crate) fn append_received(&self, batch: &Bytes, now: Now) -> Result<(), PartitionError> {
+    /// Appends batches as the leader has them, as many as go in one write; answers with those.
+    pub(crate) fn append_received<'a>(
+        &self,
+        batches: &'a [LeaderBatch],
+        now: Now,
+    ) -> Result<&'a [LeaderBatch], PartitionError> {
         let mut state = self.state.lock();
         self.check_writable(&state)?;
-        if let Err(error) = state.log.append_as_follower(batch, now) {
-            return Err(self.failed(state, error.into()));
-        }
-        state.bytes_appended += batch.len() as u64;
+        let taken = match state.log.append_checked(batches, now) {
+            Ok(count) => batches.get(..count).unwrap_or(batches),
+            Err(error) => return Err(self.failed(state, error.into())),
+        };
+        state.bytes_appended += taken.iter().map(|of| of.header.size() as u64).sum::<u64>();
         self.log_end.store(state.log.log_end().get(), Ordering::Release);
-        Ok(())
+        Ok(taken)
     }
 
     /// Whether an append counts as durable at once. Where something outside relies on it (`is_relied_on`),

@@ -7,6 +7,7 @@
 //! the log, so that walking the log's batches and the journal's entries finds every index again after
 //! a crash at any byte; Raft hears of flushes in the order of entries.
 
+mod received;
 mod recovery;
 
 use std::collections::VecDeque;
@@ -18,7 +19,6 @@ use std::time::Duration;
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Now, Offset};
-use ottla_storage::AppendError;
 use parking_lot::Mutex;
 
 use super::defects::Defect;
@@ -372,14 +372,15 @@ impl GroupLog {
         callback: IOFlushed<TypeConfig>,
     ) -> io::Result<()> {
         let (mut place, mut is_marked) = (Place::default(), false);
-        for entry in entries {
+        let mut entries = entries.peekable();
+        while let Some(entry) = entries.next() {
             let term = entry.term.term;
             self.check_next(&entry)?;
             self.note_appended(term);
             match entry.payload {
                 Payload::Batch(Batch::Received(bytes)) => {
                     self.durable_before_batch().await?;
-                    self.append_received(term, &bytes)?;
+                    self.append_received((term, entry.index), bytes, &mut entries)?;
                 }
                 Payload::Batch(Batch::Proposed(turn)) => {
                     self.durable_before_batch().await?;
@@ -433,20 +434,6 @@ impl GroupLog {
         }
         let (index, next) = (entry.index, map.next());
         Err(io::Error::other(format!("entry {index} does not follow; the log goes on at {next}")))
-    }
-
-    fn append_received(&self, term: u64, bytes: &bytes::Bytes) -> io::Result<()> {
-        let header = super::check_batch(bytes, term)?;
-        if let Err(error) = self.partition.append_received(bytes, self.now()) {
-            if let PartitionError::Append(AppendError::OffsetMismatch { .. }) = &error {
-                // The leader knows where the log ends: what says otherwise here is rot.
-                self.damaged(header.base_offset);
-            }
-            return Err(io::Error::other(error));
-        }
-        let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        self.map.lock().push_batch(term, header.base_offset, header.next_offset(), size);
-        Ok(())
     }
 
     /// Appends what a producer gave, or says that the entry remains without records.

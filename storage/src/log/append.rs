@@ -151,6 +151,53 @@ impl PartitionLog {
         Ok(info)
     }
 
+    /// The same for whole batches whose CRCs were found good. The first is appended, and in the same write
+    /// those behind it that go on from it in its segment: the files are as if each had come alone. Answers
+    /// how many that were.
+    ///
+    /// # Errors
+    ///
+    /// Nothing was appended: the first does not continue the log, or they cannot be written.
+    pub fn append_checked(
+        &mut self,
+        batches: &[LeaderBatch],
+        now: Now,
+    ) -> Result<usize, AppendError> {
+        self.writable()?;
+        let Some(first) = batches.first() else { return Ok(0) };
+        self.check_follows(&first.header, self.log_end)?;
+        if first.header.base_offset > self.log_end {
+            self.seals.saw_gap(first.header.base_offset);
+        }
+        // What a marker aborts is noted with the stable offset behind that very marker.
+        let follows = |pair: &&[LeaderBatch]| {
+            let (before, next) = (&pair[0].header, &pair[1].header);
+            !before.attributes.is_control() && next.base_offset == before.next_offset()
+        };
+        let count = 1 + batches.windows(2).take_while(follows).count();
+        let place = |LeaderBatch { header, payload }: &LeaderBatch| Placed {
+            header: *header,
+            head: header.encode(),
+            payload: payload.clone(),
+        };
+        let mut placed: Vec<Placed> = batches.iter().take(count).map(place).collect();
+        if count > 1 && !self.has_room_for(placed.iter().map(|one| &one.header), now) {
+            placed.truncate(1);
+        }
+        let staged = self.stage(&placed, AppendOrigin::Replication)?.unwrap_or_default();
+        self.write(&placed, staged, 0, now)?;
+        Ok(placed.len())
+    }
+
+    /// Gaps are refused unless the topic is compacted.
+    fn check_follows(&self, header: &BatchHeader, next: Offset) -> Result<(), AppendError> {
+        let gap = header.base_offset > next && !self.settings.cleanup.compacts();
+        if header.base_offset < next || gap {
+            return Err(AppendError::OffsetMismatch { first: header.base_offset, end: next });
+        }
+        Ok(())
+    }
+
     fn take_batch(
         &self,
         batches: &Bytes,
@@ -165,10 +212,7 @@ impl PartitionLog {
         if header.last_offset_delta < 0 {
             return Err(malformed(FrameFault::OffsetDelta(header.last_offset_delta)));
         }
-        let gap = header.base_offset > next && !self.settings.cleanup.compacts();
-        if header.base_offset < next || gap {
-            return Err(AppendError::OffsetMismatch { first: header.base_offset, end: next });
-        }
+        self.check_follows(&header, next)?;
         let head = header.encode();
         let end = position + header.size();
         Ok((Placed { header, head, payload: batches.slice(position + HEADER..end) }, end))

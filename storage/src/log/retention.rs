@@ -185,6 +185,20 @@ impl PartitionLog {
         }
     }
 
+    /// Whether these batches go into the active segment behind others.
+    pub(super) fn has_room_for<'a>(
+        &mut self,
+        headers: impl Iterator<Item = &'a BatchHeader>,
+        now: Now,
+    ) -> bool {
+        let (mut latest, mut last, mut bytes) = (Timestamp::NONE, Offset::ZERO, 0);
+        for header in headers {
+            (latest, last) = (latest.max(header.max_timestamp), last.max(header.last_offset()));
+            bytes += header.size() as u64;
+        }
+        self.active().size() > 0 && !self.should_roll(latest, last, bytes, now)
+    }
+
     fn should_roll(&mut self, latest: Timestamp, last: Offset, bytes: u64, now: Now) -> bool {
         let size = self.active().size();
         let (max, index_max) = (self.settings.segment_bytes, self.settings.index_bytes_max);

@@ -21,6 +21,7 @@ use crate::fs::memory::MemoryFileSystem;
 use crate::producer_state::{AppendOrigin, ProducerError};
 use crate::settings::CleanupPolicy;
 
+mod following;
 mod lookups;
 mod producers;
 mod reopening;
