@@ -6,6 +6,10 @@
 //! A stream of appends has no task of its own: it is driven by the replication task that polls it. It
 //! sends ahead, up to a window, and gives the answers in order.
 //!
+//! **Small appends** cost both sides more than their bytes do. To a follower that is near, none is sent
+//! behind one that is unanswered: it would wait for the follower's next sync in any case, and all that comes
+//! meanwhile goes in one.
+//!
 //! **News of a commit.** openraft has a request without entries for each commit that no request has taken
 //! along: under a sparse load that is a second round trip for each record, to each follower. Here such news
 //! waits for the next entries, at most for `commit_news_after`. openraft takes the answer to the next request
@@ -31,6 +35,9 @@ use super::wire::WireReader;
 use crate::raft::{Batch, Entry, LogId, Payload, TypeConfig};
 
 type Request = AppendEntriesRequest<TypeConfig>;
+
+/// To send, check and write so many bytes takes about as long as an append without any does.
+const SMALL_BYTES: usize = 64 << 10;
 
 /// Where the entries of a request are cut, so that no frame is too large.
 fn parts(request: &Request, bytes_max: usize) -> impl Iterator<Item = AppendPart<'_>> {
@@ -79,6 +86,8 @@ struct Sent {
     last: Option<LogId>,
     bytes: usize,
     waiting: Waiting,
+    /// Nothing is sent behind it before its answer.
+    is_waited_for: bool,
 }
 
 /// A stream of appends to one replica.
@@ -155,6 +164,7 @@ where
         let settings = &self.client.links.shared.settings;
         let may_send = self.sent.len() < settings.append_window
             && self.sent_bytes < settings.append_window_bytes
+            && !self.sent.back().is_some_and(|last| last.is_waited_for)
             && self.failed.is_none();
         poll_fn(|cx| {
             if let Some(front) = self.sent.front_mut()
@@ -204,7 +214,8 @@ where
                     let bytes = part.entries.iter().map(payload_bytes).sum();
                     self.sent_bytes += bytes;
                     self.covered = last;
-                    self.sent.push_back(Sent { prev, last, bytes, waiting });
+                    let is_waited_for = (1..SMALL_BYTES).contains(&bytes) && self.client.is_near();
+                    self.sent.push_back(Sent { prev, last, bytes, waiting, is_waited_for });
                 }
                 Err(error) => {
                     self.failed = Some(rpc_error(&error));

@@ -33,6 +33,8 @@ pub(crate) struct Connection {
     calls: Calls,
     /// The last heartbeat, and when it was sent.
     beat: Mutex<(u64, MonoTime)>,
+    /// Of all heartbeats: the way itself, without what a busy peer adds.
+    least_round_trip: Mutex<Duration>,
 }
 
 impl Connection {
@@ -40,8 +42,16 @@ impl Connection {
     fn time(&self, correlation: u64, shared: &Shared, pulse: &Pulse) {
         let (beat, sent) = *self.beat.lock();
         if correlation == beat {
-            pulse.note_round_trip(shared.now().since(sent));
+            let took = shared.now().since(sent);
+            pulse.note_round_trip(took);
+            let mut least = self.least_round_trip.lock();
+            *least = took.min(*least);
         }
+    }
+
+    /// [`Duration::MAX`] until a heartbeat is answered.
+    pub(super) fn least_round_trip(&self) -> Duration {
+        *self.least_round_trip.lock()
     }
 
     /// Sends a request, when there is room for it, and gives the means to wait for its answer.
@@ -255,6 +265,7 @@ impl Link {
             out: Outbound::new(shared.settings.queue_bytes_max).counted(&shared.traffic),
             calls: Calls::default(),
             beat: Mutex::default(),
+            least_round_trip: Mutex::new(Duration::MAX),
         });
         self.touch(shared.now());
         self.current.send_replace(Some(Arc::clone(&connection)));

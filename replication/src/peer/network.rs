@@ -152,6 +152,12 @@ impl<S: SnapshotSource> ReplicaClient<S> {
         shared.throttle.wait(&self.group, node, bytes as u64, || shared.now()).await;
     }
 
+    /// See [`PeerSettings::near_below`](super::PeerSettings::near_below).
+    pub(super) fn is_near(&self) -> bool {
+        let connection = self.links.link(self.target.node, Lane::Requests).current();
+        connection.is_ok_and(|it| it.least_round_trip() < self.links.shared.settings.near_below)
+    }
+
     /// Sends one append, or a part of one.
     pub(super) async fn send_append(&self, part: &AppendPart<'_>) -> Result<Waiting, PeerError> {
         let shared = &self.links.shared;

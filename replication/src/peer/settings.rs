@@ -45,6 +45,9 @@ pub struct PeerSettings {
     /// The same in bytes, after which no more is sent ahead: a group whose replica stands still leaves
     /// room for the others.
     pub append_window_bytes: usize,
+    /// A peer to which the way there and back is shorter is near: a record loses less by waiting for it than
+    /// a sync takes. Between the zones of a cloud it is longer.
+    pub near_below: Duration,
     /// How long a follower may go without hearing that something was committed, if nothing else is to be
     /// said to it: the news then rides with the next batch, which halves what a sparse load costs. For who
     /// reads from followers it is the delay of the last records.
@@ -82,6 +85,7 @@ impl Default for PeerSettings {
             append_bytes_max: 2 << 20,
             append_window: 32,
             append_window_bytes: 4 << 20,
+            near_below: Duration::from_micros(400),
             commit_news_after: Duration::from_millis(100),
             bulk_bytes_per_second: 64 << 20,
             bulk_chunk_bytes: 256 << 10,

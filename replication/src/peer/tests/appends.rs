@@ -105,6 +105,41 @@ async fn no_more_than_the_window_is_sent_ahead() {
     assert!(answers.next().await.is_none());
 }
 
+/// How many of 100 appends of so many bytes a follower gets that answers none, and is so far away.
+async fn sent_ahead(bytes: usize, away: Duration) -> usize {
+    let net: Arc<Net> = Arc::default();
+    if !away.is_zero() {
+        net.set_both(1, 2, Weather::Late(away));
+    }
+    let settings = crate::peer::PeerSettings::default;
+    let nodes = [1, 2].map(|id| start_in(&net, Make { settings: settings(), ..make(id) }));
+    nodes.iter().for_each(|node| introduce(node, &[1, 2]));
+    all_met(&nodes).await;
+    // Until a heartbeat is back.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    nodes[0].groups.insert(group_id(0), Arc::new(fake(1, &[1, 2])));
+    let follower = Arc::new(fake(2, &[1, 2]));
+    follower.answering.send_replace(false);
+    nodes[1].groups.insert(group_id(0), Arc::<FakeGroup>::clone(&follower));
+    let mut client = client(&nodes[0], 0, 2).await;
+    let requests = (0..100).map(move |at| {
+        let mut request = append(at, at);
+        request.entries[0].payload = Payload::Batch(Batch::Received(vec![0; bytes].into()));
+        request
+    });
+    let requests = futures_util::stream::iter(requests);
+    let mut answers = client.stream_append(requests, option()).await.unwrap();
+    assert!(tokio::time::timeout(Duration::from_secs(1), answers.next()).await.is_err());
+    follower.appended.lock().len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_appends_go_to_a_near_follower_one_at_a_time() {
+    assert_eq!(sent_ahead(100, Duration::ZERO).await, 1);
+    assert_eq!(sent_ahead(100, Duration::from_millis(1)).await, 32, "it is far");
+    assert_eq!(sent_ahead(100_000, Duration::ZERO).await, 32, "they are large");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_large_append_is_sent_in_parts() {
     let net = Arc::default();

@@ -208,7 +208,8 @@ pub(super) struct Make {
 }
 
 pub(super) fn make(id: i32) -> Make {
-    let settings = PeerSettings::default();
+    // No way takes any time here.
+    let settings = PeerSettings { near_below: Duration::ZERO, ..PeerSettings::default() };
     Make { id, cluster: Some("the-cluster"), incarnation: 1, settings }
 }
 
