@@ -23,7 +23,7 @@ use crate::place::Place;
 use crate::upload::{Cut, Failure, PARTS_AT_ONCE, Upload, part_bytes, room};
 use crate::{
     FOUND_MAX, Flow, Found, KeyRing, ObjectStore, PART_BYTES_MAX, Parts, SMALL_BYTES_MAX,
-    StoreError, at_once, folder, unfinished,
+    StoreError, folder, in_steps, unfinished,
 };
 
 /// What each kind of store does in its own way.
@@ -180,13 +180,13 @@ impl ObjectStore for Cloud {
     }
 
     async fn flow<'a>(&'a self, name: &'a str, range: Range<u64>) -> Result<Flow<'a>, StoreError> {
-        let bytes = range.end.saturating_sub(range.start);
         // A folder would give it in portions of 8 KiB, each by a way to the disk's threads.
-        if !(1..=PART_BYTES_MAX).contains(&bytes) || matches!(self.own, Own::Folder(..)) {
-            return self.get(name, range).await.map(at_once);
+        if range.is_empty() || matches!(self.own, Own::Folder(..)) {
+            return Ok(in_steps(self, name, range));
         }
+        let wanted = WhileItComes { bytes: range.end - range.start };
         let mut options = GetOptions::new().with_range(Some(range));
-        options.extensions.insert(WhileItComes);
+        options.extensions.insert(wanted);
         let object = self.objects.get_opts(&self.path(name)?, options).await;
         let portions = object.map_err(self.told(name))?.into_stream();
         Ok(portions.map_err(move |error| self.told(name)(error)).boxed())

@@ -41,7 +41,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The slowest way on which a part still arrives.
 const BYTES_PER_SECOND_MIN: u64 = 64 * 1024;
-/// No answer to what is asked here is longer.
+/// No answer that is kept whole is longer.
 const ANSWER_BYTES_MAX: u64 = SMALL_BYTES_MAX + 1024 * 1024;
 const IDLE_MAX: usize = 16;
 /// A connection that rested for longer may be gone without a word: servers end them after 20 s and more, and
@@ -62,7 +62,10 @@ struct Shared {
 
 /// Marks a request whose answer is given on in the portions in which it comes, unless it is a refusal.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct WhileItComes;
+pub(crate) struct WhileItComes {
+    /// How long that answer may be.
+    pub(crate) bytes: u64,
+}
 
 /// An answer of which the head has come.
 struct Answer {
@@ -71,7 +74,8 @@ struct Answer {
     /// Goes back with the last byte.
     link: Option<Link>,
     body: Incoming,
-    came: u64,
+    /// How many more bytes are taken.
+    room: u64,
 }
 
 impl Answer {
@@ -87,10 +91,8 @@ impl Answer {
                 self.way.give_back(std::mem::take(&mut self.dialed), link);
             }
             let Some(data) = frame.and_then(|frame| frame.into_data().ok()) else { continue };
-            self.came += data.len() as u64;
-            if self.came > ANSWER_BYTES_MAX {
-                return Err(unasked(Unasked::TooLong));
-            }
+            let room = self.room.checked_sub(data.len() as u64);
+            self.room = room.ok_or_else(|| unasked(Unasked::TooLong))?;
             return Ok(Some(data));
         }
         Ok(None)
@@ -275,7 +277,7 @@ impl HttpService for Way {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let peer = Peer::of(request.uri()).ok_or_else(|| unasked(Unasked::NoHost))?;
         let method = request.method().clone();
-        let is_wanted_early = request.extensions().get::<WhileItComes>().is_some();
+        let early = request.extensions().get::<WhileItComes>().copied();
         let request = origin_form(request, &peer)?;
         let mut link = match self.take(&peer.dialed).await {
             Some(link) => link,
@@ -286,12 +288,14 @@ impl HttpService for Way {
         let Link { sender, connection, is_ended } = &mut link;
         let answered = drive(connection, is_ended, sender.send_request(request));
         let (parts, body) = self.in_time(patience, answered).await?.map_err(of_hyper)?.into_parts();
-        if body.size_hint().lower() > ANSWER_BYTES_MAX {
+        let early = early.filter(|_| parts.status.is_success());
+        let room = early.map_or(0, |early| early.bytes).max(ANSWER_BYTES_MAX);
+        if body.size_hint().lower() > room {
             return Err(unasked(Unasked::TooLong));
         }
         let (way, dialed) = (self.clone(), peer.dialed);
-        let answer = Answer { way, dialed, link: Some(link), body, came: 0 };
-        if is_wanted_early && parts.status.is_success() {
+        let answer = Answer { way, dialed, link: Some(link), body, room };
+        if early.is_some() {
             return Ok(HttpResponse::from_parts(parts, answer.portions()));
         }
         let body = answer.whole().await?;

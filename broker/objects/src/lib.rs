@@ -41,9 +41,13 @@ pub const FOUND_MAX: usize = 1_000;
 /// Bytes of an object in the order and the portions in which they come.
 pub type Flow<'a> = BoxStream<'a, Result<Bytes, StoreError>>;
 
-/// What came at once, as a flow.
-fn at_once<'a>(bytes: Bytes) -> Flow<'a> {
-    stream::iter([Ok(bytes)]).boxed()
+/// What a store that has no flows of its own gives at once.
+const STEP_BYTES: u64 = 8 << 20;
+
+/// A flow of one [`ObjectStore::get`] after the other.
+fn in_steps<'a, S: ObjectStore + ?Sized>(store: &'a S, name: &'a str, of: Range<u64>) -> Flow<'a> {
+    let starts = stream::iter(of.clone().step_by(STEP_BYTES as usize));
+    starts.then(move |at| store.get(name, at..of.end.min(at + STEP_BYTES))).boxed()
 }
 
 /// What is in one bucket under one prefix. Names are parts with `/` between them.
@@ -63,9 +67,10 @@ pub trait ObjectStore: Debug + Send + Sync {
     async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, StoreError>;
     /// A part of an object, at most [`PART_BYTES_MAX`] of it.
     async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError>;
-    /// The same while it comes, for whoever passes it on: no more of it is in memory than a moment brings.
+    /// A part of any length while it comes, for whoever passes it on: no more of it is in memory than a
+    /// moment brings, and no more comes than is taken.
     async fn flow<'a>(&'a self, name: &'a str, range: Range<u64>) -> Result<Flow<'a>, StoreError> {
-        self.get(name, range).await.map(at_once)
+        Ok(in_steps(self, name, range))
     }
     /// The whole of an object that has at most [`SMALL_BYTES_MAX`].
     async fn get_small(&self, name: &str) -> Result<Bytes, StoreError>;

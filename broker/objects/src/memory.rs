@@ -215,6 +215,15 @@ impl MemoryStore {
         Ok(())
     }
 
+    /// What there is of `range`, once the store has answered.
+    async fn part(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
+        self.ask(|client| client.asked.gets += 1).await?;
+        let bytes = self.seen(name).ok_or_else(|| StoreError::absent(name))?;
+        let end = range.end.min(bytes.len() as u64);
+        let part = bytes.slice(range.start.min(end) as usize..end as usize);
+        self.answer().await.map(|()| part)
+    }
+
     /// What comes before its answer.
     async fn answer(&self) -> Result<(), StoreError> {
         self.step().await;
@@ -319,6 +328,11 @@ impl Client {
 
     fn got(&mut self, name: &str, bytes: Bytes) -> Bytes {
         self.asked.bytes += bytes.len() as u64;
+        self.begin(name, bytes)
+    }
+
+    /// An answer whose bytes count as they are taken.
+    fn begin(&mut self, name: &str, bytes: Bytes) -> Bytes {
         *self.gets.entry(name.to_owned()).or_default() += 1;
         self.spoil(bytes)
     }
@@ -373,18 +387,19 @@ impl ObjectStore for MemoryStore {
         if range.end - range.start > PART_BYTES_MAX {
             return Err(StoreError::too_long(name, range.end - range.start));
         }
-        self.ask(|client| client.asked.gets += 1).await?;
-        let bytes = self.seen(name).ok_or_else(|| StoreError::absent(name))?;
-        let end = range.end.min(bytes.len() as u64);
-        let part = bytes.slice(range.start.min(end) as usize..end as usize);
-        self.answer().await?;
+        let part = self.part(name, range).await?;
         Ok(self.client.lock().got(name, part))
     }
 
     async fn flow<'a>(&'a self, name: &'a str, range: Range<u64>) -> Result<Flow<'a>, StoreError> {
-        let whole = self.get(name, range).await?;
+        let part = self.part(name, range).await?;
+        let whole = self.client.lock().begin(name, part);
         let starts = (0..whole.len()).step_by(PORTION_BYTES);
-        let portion = move |at: usize| Ok(whole.slice(at..whole.len().min(at + PORTION_BYTES)));
+        let portion = move |at: usize| {
+            let portion = whole.slice(at..whole.len().min(at + PORTION_BYTES));
+            self.client.lock().asked.bytes += portion.len() as u64;
+            Ok(portion)
+        };
         Ok(Box::pin(futures_util::stream::iter(starts.map(portion))))
     }
 

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::TryStreamExt as _;
 use ottla_config::Secret;
 use ottla_gate::Machine;
 use ottla_objects::memory::MemoryStore;
@@ -87,6 +88,9 @@ async fn long_objects(store: &dyn ObjectStore) {
     let part = store.get("c/long", from..from + 1_000).await.unwrap();
     assert!(part.iter().zip(from..).all(|(found, at)| *found == byte(at)) && part.len() == 1_000);
     assert_eq!(store.get("c/long", LONG - 3..LONG).await.unwrap().len(), 3);
+    let flow = store.flow("c/long", 5..LONG).await.unwrap();
+    let flowed = flow.try_collect::<Vec<_>>().await.unwrap().concat();
+    assert!(flowed.iter().copied().eq((5..LONG).map(byte)));
     // What fails leaves nothing, whether it is seen or not.
     let mut failing = Long { fails: true, ..Long::new(LONG) };
     let error = store.put("c/failed", &mut failing).await.unwrap_err();

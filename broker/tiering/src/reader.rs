@@ -16,6 +16,7 @@ mod kept;
 mod layout;
 mod once;
 mod pieces;
+mod runs;
 mod shelf;
 mod source;
 mod times;
@@ -28,6 +29,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use ottla_objects::ObjectStore;
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
@@ -45,6 +47,7 @@ use kept::Kept;
 use layout::Layout;
 use once::{Once, Waiting};
 use pieces::{Expanded, Found};
+use runs::Runs;
 use shelf::{Lists, Shelf};
 use source::Source;
 use trails::{Plan, Trails};
@@ -90,6 +93,7 @@ struct Parts {
     fetched_chunks: Once<(Uuid, u32), Bytes>,
     expanded: Expanded,
     trails: Trails,
+    runs: Runs,
 }
 
 impl Reader {
@@ -111,6 +115,7 @@ impl Reader {
             fetched_chunks: Once::default(),
             expanded: pieces::expanded(),
             trails: Trails::default(),
+            runs: Runs::default(),
         })))
     }
 
@@ -270,7 +275,7 @@ impl Parts {
                     let piece = match self.coming(id, position) {
                         Some((_, coming)) => coming,
                         None => match layout.piece(position, piece_bytes) {
-                            Some(range) => self.fetch(&layout, range),
+                            Some(range) => self.fetch_in_order(&layout, range),
                             None => return Ok(None),
                         },
                     };
@@ -338,6 +343,16 @@ impl Parts {
         self.fetched_pieces.fetch(id, pieces::fetch(Arc::clone(self), Arc::clone(layout), range))
     }
 
+    /// The same for somebody who will want the next one, too.
+    fn fetch_in_order(self: &Arc<Self>, layout: &Arc<Layout>, range: Range<u64>) -> Waiting<Piece> {
+        let id = PieceId { segment: layout.segment.id, range: range.clone() };
+        self.fetched_pieces.fetch_with(id, || {
+            let of_run = Runs::order(self, layout, range.clone());
+            let alone = pieces::fetch(Arc::clone(self), Arc::clone(layout), range);
+            of_run.or_else(|_| alone)
+        })
+    }
+
     /// Begins to fetch what a reader wants now, and what it will want next, also of later segments.
     async fn read_ahead(self: Arc<Self>, shelf: Shelf, from: Offset, plan: Plan) {
         if let Err(error) = self.try_read_ahead(&shelf, from, plan).await {
@@ -389,7 +404,7 @@ impl Parts {
                         }
                         let end = range.end;
                         // It goes on without anybody who waits.
-                        drop(self.fetch(&layout, range));
+                        drop(self.fetch_in_order(&layout, range));
                         end
                     }
                 };

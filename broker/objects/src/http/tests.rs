@@ -179,6 +179,19 @@ async fn a_flow_is_given_on_before_it_is_whole_and_goes_on_where_it_was_cut() {
     assert_eq!(server.connections.load(Ordering::Relaxed), 2, "a whole answer frees its own");
 }
 
+#[tokio::test]
+async fn a_flow_may_be_longer_than_an_answer_that_is_kept() {
+    const BYTES: u64 = 40 << 20;
+    let head = OBJECT.replace("0-3/4", &format!("0-{}/{BYTES}", BYTES - 1));
+    let head = head.replace("Length: 4", &format!("Length: {BYTES}"));
+    let server = Server::start(&[head + &"x".repeat(BYTES as usize)]).await;
+    let flow = server.store.flow("a", 0..BYTES).await.unwrap();
+    let came = flow.try_fold(0, async |came, portion| Ok(came + portion.len() as u64));
+    assert_eq!(came.await, Ok(BYTES));
+    let unasked = server.store.flow("a", 0..4).await.err().unwrap();
+    assert!(unasked.to_string().contains("longer than any that was asked for"), "{unasked}");
+}
+
 async fn refused(answer: &str) -> StoreError {
     let server = Server::start(&[answer.to_owned()]).await;
     server.store.get("a", 0..4).await.unwrap_err()

@@ -69,8 +69,16 @@ where
         key: K,
         fetch: impl Future<Output = Result<V, ReadFailure>> + Send + 'static,
     ) -> Waiting<V> {
+        self.fetch_with(key, || fetch)
+    }
+
+    /// The same. `begin` is called only where it is begun, and before anybody finds it.
+    pub(super) fn fetch_with<F>(&self, key: K, begin: impl FnOnce() -> F) -> Waiting<V>
+    where
+        F: Future<Output = Result<V, ReadFailure>> + Send + 'static,
+    {
         let (answer, answered) = oneshot::channel();
-        let waiting = {
+        let (waiting, fetch) = {
             let mut begun = self.0.lock();
             if let Some(waiting) = begun.get(&key) {
                 return waiting.clone();
@@ -78,7 +86,7 @@ where
             let waiting = answered.map(|done| done.unwrap_or(Err(ReadFailure::Stopped)));
             let waiting = waiting.boxed().shared();
             begun.insert(key.clone(), waiting.clone());
-            waiting
+            (waiting, begin())
         };
         // Not under the lock: a runtime that stops drops the task at once, which takes it again.
         let ending = Ending { begun: Arc::clone(&self.0), key, answer: Some(answer) };

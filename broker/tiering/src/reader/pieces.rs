@@ -1,8 +1,7 @@
 //! Pieces of segments on their way from the store to the disk.
 //!
 //! Owns: fetching one, again where it comes damaged, and finding batches in it. Never: judges the bytes of
-//! one (`coming` does). Invariant: a piece is written while it comes, so that at most [`PART_BYTES`] of it
-//! are in memory, and of a server's answer far less.
+//! one (`coming` does). Invariant: a piece is written while it comes, so that little of it is in memory.
 
 use std::future::ready;
 use std::io;
@@ -75,7 +74,9 @@ pub(super) async fn fetch(
     loop {
         let coming = Coming::new(&parts.cache, id.clone(), &layout.segment, !is_refused);
         let is_again = odd.is_some() || wrong.is_some();
-        let failure = match bring(&parts, &layout, coming, (odd, is_again)).await {
+        let how = (odd, is_again);
+        let brought = bring(&parts, &layout, &mut Request::for_piece(&name), coming, how).await;
+        let failure = match brought {
             Ok(piece) => {
                 parts.trails.fetched_in(parts.source.now().since(begun));
                 return Ok(piece);
@@ -100,25 +101,30 @@ pub(super) async fn fetch(
     }
 }
 
-/// The second time nothing is taken from memory: it may be what was wrong.
-async fn bring(
-    parts: &Arc<Parts>,
+/// One try for a piece, by a request that has come up to its first byte.
+pub(super) async fn take_from<'a>(
+    parts: &'a Arc<Parts>,
     layout: &Arc<Layout>,
+    request: &mut Request<'a>,
+    range: Range<u64>,
+) -> Option<Piece> {
+    let id = PieceId { segment: layout.segment.id, range };
+    let coming = Coming::new(&parts.cache, id, &layout.segment, true);
+    bring(parts, layout, request, coming, (None, false)).await.ok()
+}
+
+/// The second time nothing is taken from memory: it may be what was wrong.
+async fn bring<'a>(
+    parts: &'a Arc<Parts>,
+    layout: &Arc<Layout>,
+    request: &mut Request<'a>,
     mut coming: Coming,
     (odd, is_again): (Option<u32>, bool),
 ) -> Result<Piece, Failed> {
     let Range { start: mut position, end } = coming.range();
-    let name = layout.segment.name(ObjectKind::Log);
-    let mut inflow = None;
+    let mut came = part_of(parts, layout, request, (position..end, is_again)).await;
     loop {
-        let part = match &layout.stored {
-            None => of_object(&parts.source, &name, &mut inflow, position..end).await,
-            Some(stored) => {
-                let part = of_chunks(parts, layout, stored, (position..end, is_again)).await;
-                part.map(|part| vec![part])
-            }
-        };
-        let part = match part {
+        let part = match came {
             Ok(part) => part,
             Err(failure) => {
                 parts.host.on_disk(move || coming.give_up()).await?;
@@ -136,7 +142,11 @@ async fn bring(
             }
             (coming, done)
         });
-        let (rest, done) = taken.await?;
+        // The next part comes meanwhile.
+        let next = part_of(parts, layout, request, (position..end, is_again));
+        let (taken, next) = futures_util::join!(taken, next);
+        came = next;
+        let (rest, done) = taken?;
         coming = rest;
         if let Some((piece, next)) = done.map_err(Failed::Piece)? {
             layout.learn(next, end);
@@ -145,23 +155,56 @@ async fn bring(
     }
 }
 
-/// The beginning of `range`: by the request that is under way, or by the next one.
-async fn of_object<'a>(
-    source: &'a Source,
-    name: &'a str,
-    inflow: &mut Option<Inflow<'a>>,
-    range: Range<u64>,
+/// The beginning of `range`, wherever it comes from.
+async fn part_of<'a>(
+    parts: &'a Arc<Parts>,
+    layout: &Arc<Layout>,
+    request: &mut Request<'a>,
+    (range, is_again): (Range<u64>, bool),
 ) -> Result<Vec<Bytes>, ReadFailure> {
-    if let Some(under_way) = inflow
-        && let Some(part) = under_way.next().await?
-    {
-        return Ok(part);
+    match &layout.stored {
+        _ if range.is_empty() => Ok(Vec::new()),
+        None => request.next(&parts.source, range).await,
+        Some(stored) => Ok(vec![of_chunks(parts, layout, stored, (range, is_again)).await?]),
     }
-    // Its turn is free before another one is waited for.
-    *inflow = None;
-    let range = range.start..range.end.min(range.start + PART_BYTES);
-    let first = inflow.insert(source.inflow(name, range).await?).next().await?;
-    Ok(first.unwrap_or_default())
+}
+
+/// Asks for an object whose bytes are taken in order.
+pub(super) struct Request<'a> {
+    name: &'a str,
+    /// Where it is asked for more than a piece: up to there.
+    end: Option<u64>,
+    inflow: Option<Inflow<'a>>,
+}
+
+impl<'a> Request<'a> {
+    const fn for_piece(name: &'a str) -> Self {
+        Self { name, end: None, inflow: None }
+    }
+
+    /// For the first piece that is taken, and all that follow it up to `end`.
+    pub(super) const fn up_to(name: &'a str, end: u64) -> Self {
+        Self { name, end: Some(end), inflow: None }
+    }
+
+    /// The beginning of `range`: by what is under way, or by asking.
+    async fn next(
+        &mut self,
+        source: &'a Source,
+        range: Range<u64>,
+    ) -> Result<Vec<Bytes>, ReadFailure> {
+        let most = range.end - range.start;
+        if let Some(under_way) = &mut self.inflow
+            && let Some(part) = under_way.next(most).await?
+        {
+            return Ok(part);
+        }
+        // Its turn is free before another one is waited for.
+        self.inflow = None;
+        let end = self.end.unwrap_or_else(|| range.end.min(range.start + PART_BYTES));
+        let inflow = self.inflow.insert(source.inflow(self.name, range.start..end).await?);
+        Ok(inflow.next(most).await?.unwrap_or_default())
+    }
 }
 
 /// What one group of chunks has of `range`.

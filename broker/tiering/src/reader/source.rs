@@ -69,23 +69,37 @@ pub(super) struct Inflow<'a> {
     source: &'a Source,
     name: &'a str,
     flow: Flow<'a>,
+    /// What has come and was not given yet.
+    over: Bytes,
+    /// What was not given yet.
     missing: u64,
     _turn: Turn<'a>,
 }
 
 impl Inflow<'_> {
-    /// The next [`GATHERED_BYTES`] or more, or the rest; `None` once all was given.
-    pub(super) async fn next(&mut self) -> Result<Option<Vec<Bytes>>, ReadFailure> {
-        let (mut portions, enough) = (Vec::new(), self.missing.saturating_sub(GATHERED_BYTES));
-        while self.missing > enough {
-            let came = self.flow.try_next().await.map_err(|error| self.source.failed(error))?;
-            let came = came.ok_or_else(|| ReadFailure::damaged(self.name, "it ends early"))?;
-            let missing = self.missing.checked_sub(came.len() as u64);
-            self.missing = missing
-                .ok_or_else(|| ReadFailure::damaged(self.name, "more came than was asked"))?;
-            portions.push(came);
+    /// The next [`GATHERED_BYTES`] or more, or the rest, but at `most` so many; `None` once all was given.
+    pub(super) async fn next(&mut self, most: u64) -> Result<Option<Vec<Bytes>>, ReadFailure> {
+        let (mut portions, mut left) = (Vec::new(), most.min(self.missing));
+        let enough = left.saturating_sub(GATHERED_BYTES);
+        while left > enough {
+            if self.over.is_empty() {
+                self.over = self.portion().await?;
+            }
+            let portion = self.over.split_to(left.min(self.over.len() as u64) as usize);
+            left -= portion.len() as u64;
+            self.missing -= portion.len() as u64;
+            portions.push(portion);
         }
         Ok((!portions.is_empty()).then_some(portions))
+    }
+
+    async fn portion(&mut self) -> Result<Bytes, ReadFailure> {
+        let came = self.flow.try_next().await.map_err(|error| self.source.failed(error))?;
+        let came = came.ok_or_else(|| ReadFailure::damaged(self.name, "it ends early"))?;
+        if came.len() as u64 > self.missing {
+            return Err(ReadFailure::damaged(self.name, "more came than was asked"));
+        }
+        Ok(came)
     }
 }
 
@@ -141,6 +155,14 @@ impl Source {
         begun * 2 < self.config.get().broker.remote.reads_max as usize
     }
 
+    /// How many requests may stay open between two pieces: a quarter of the turns, and none where bytes are
+    /// limited, which are counted when they are asked for.
+    pub(super) fn runs_max(&self) -> usize {
+        let remote = &self.config.get().broker.remote;
+        let is_limited = remote.fetch_rate.bytes_per_second_max.is_some();
+        if is_limited { 0 } else { remote.reads_max as usize / 4 }
+    }
+
     /// Requests that are under way or wait for their turn.
     pub(super) fn asked(&self) -> usize {
         self.asked.load(Ordering::Relaxed)
@@ -176,7 +198,7 @@ impl Source {
         let missing = range.end - range.start;
         let turn = self.turn(missing).await;
         let flow = self.store.flow(name, range).await.map_err(|error| self.failed(error))?;
-        Ok(Inflow { source: self, name, flow, missing, _turn: turn })
+        Ok(Inflow { source: self, name, flow, over: Bytes::new(), missing, _turn: turn })
     }
 
     /// The same with one request.

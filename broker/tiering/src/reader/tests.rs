@@ -286,6 +286,72 @@ async fn a_reader_in_order_is_no_slower_than_a_download() {
     assert!(asked.gets <= 24 && asked.bytes < all.len() as u64 * 101 / 100, "{asked:?}");
 }
 
+/// Reads two segments of 36 MB, and says how many requests each took.
+async fn requests_for_long_segments(settings: &[(&str, &str)], faults: Faults) -> Vec<u64> {
+    let mut library = Library::new(settings);
+    library.fill(2, 250, 48_000).await;
+    let shelf = library.shelf().await;
+    library.store.set_faults(faults);
+    assert!(library.read_all(&shelf, 1 << 20).await.0 == library.log);
+    let names = library.list.newest.iter().map(|segment| segment.name(ObjectKind::Log));
+    names.map(|name| library.store.gets_of(&name)).collect()
+}
+
+#[tokio::test]
+async fn a_quick_store_is_asked_once_for_a_segment() {
+    assert_eq!(requests_for_long_segments(&[], Faults::default()).await, [1, 1]);
+}
+
+#[tokio::test]
+async fn a_slow_store_is_asked_for_each_piece() {
+    let takes = Duration::from_millis(100);
+    let faults = Faults { takes: takes..takes, ..Faults::default() };
+    let requests = requests_for_long_segments(&[], faults).await;
+    assert!(requests.iter().all(|count| *count >= 3), "{requests:?}");
+}
+
+#[tokio::test]
+async fn a_limit_on_bytes_is_kept_piece_by_piece() {
+    let limit = [("remote.log.manager.fetch.max.bytes.per.second", "1000000000000")];
+    let requests = requests_for_long_segments(&limit, Faults::default()).await;
+    assert!(requests.iter().all(|count| *count >= 3), "{requests:?}");
+}
+
+#[tokio::test]
+async fn a_long_answer_that_goes_wrong_leaves_its_pieces_to_other_requests() {
+    let (cut, garbled) = (1_000, 1_000);
+    for faults in [Faults { cut, ..Faults::default() }, Faults { garbled, ..Faults::default() }] {
+        let mut library = Library::new(&[]);
+        library.fill(1, 250, 48_000).await;
+        let (shelf, segment) = (library.shelf().await, library.list.newest[0].clone());
+        let name = segment.name(ObjectKind::Log);
+        library.drive(library.parts.segment(&shelf, Offset::ZERO)).await.unwrap();
+        library.drive(library.parts.layout(segment)).await.unwrap();
+        library.store.set_faults(faults);
+        library.fetch(&shelf, Offset::ZERO, 1 << 20).await;
+        library.store.set_faults(Faults::default());
+        assert!(library.read_all(&shelf, 1 << 20).await.0 == library.log);
+        assert!(library.store.gets_of(&name) > 1, "nothing went wrong");
+    }
+}
+
+#[tokio::test]
+async fn a_reader_who_leaves_takes_no_more_and_frees_the_request() {
+    let mut library = Library::new(&[]);
+    library.fill(1, 250, 48_000).await;
+    let shelf = library.shelf().await;
+    library.fetch(&shelf, Offset::ZERO, 1 << 20).await.unwrap();
+    let pass = |millis| {
+        let until = library.clock.now().mono.plus(Duration::from_millis(millis));
+        library.drive(library.clock.sleep_until(until))
+    };
+    pass(500).await;
+    assert_eq!(library.parts.source.asked(), 1, "it may come back");
+    pass(1_000).await;
+    assert_eq!(library.parts.source.asked(), 0);
+    assert!(library.store.asked().bytes < 20 << 20, "{:?}", library.store.asked());
+}
+
 #[tokio::test]
 async fn what_comes_cut_or_garbled_is_fetched_again() {
     let mut library = Library::new(&[]);
