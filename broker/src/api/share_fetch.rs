@@ -5,7 +5,8 @@
 //! `max_wait_ms` for a record that is new or that somebody lets go of. From v2 on a member may want no more
 //! records than it says (KIP-1206), and keep some for longer, with a request that fetches none (KIP-1222).
 //! Differences from Apache Kafka: markers of transactions, and records of aborted ones where the group reads
-//! committed ones only, are passed over and given to nobody.
+//! committed ones only, are passed over and given to nobody. A member whose own records fill a partition's
+//! locks is answered long before `max_wait_ms`, so that it can acknowledge them.
 
 mod taking;
 

@@ -30,6 +30,9 @@ use crate::{Spans, StateBatch, delivery};
 /// Twice as many as there are where every other record is locked.
 const RANGES_PER_LOCK: i64 = 4;
 
+/// Keeps a member that asks again and again from doing so without a pause.
+const PATIENCE_MIN: Duration = Duration::from_millis(1);
+
 /// The settings of the group, as they are when something is decided.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
@@ -235,6 +238,23 @@ impl SharePartition {
             Some((first, ..)) => Some(first),
             None => self.has_room(self.under_way(), limits).then_some(self.end),
         }
+    }
+
+    /// How long a member that finds nothing may be left waiting; `None` for as long as it wants.
+    ///
+    /// One that asks ahead, as franz-go does, cannot acknowledge until it is answered. Where its own records
+    /// fill the locks it would wait for itself: it waits for a quarter of the time that it has had them.
+    #[must_use]
+    pub fn patience(&self, now: MonoTime, member: &str, limits: &Limits) -> Option<Duration> {
+        if self.next_free(limits).is_some() {
+            return None;
+        }
+        let ends = self.states.iter().filter_map(|(_, _, of)| match of {
+            State::Locked(hold) if *hold.member == *member => Some(hold.until),
+            _ => None,
+        });
+        let had = limits.lock.saturating_sub(ends.max()?.since(now));
+        Some((had / 4).max(PATIENCE_MIN))
     }
 
     /// Records between start and end that are not done.

@@ -34,6 +34,7 @@ struct Member {
     topic: Value,
     client: Client,
     epoch: i32,
+    wait_ms: i32,
 }
 
 /// Group `g` begins with the first record.
@@ -92,7 +93,7 @@ fn join_group(group: &str, from: &str, id: &str, partitions: &Value) -> Value {
 
 impl Member {
     fn join(from: &str, id: &'static str) -> Self {
-        Self { id, topic: join(from, id), client: Client::open(from), epoch: 0 }
+        Self { id, topic: join(from, id), client: Client::open(from), epoch: 0, wait_ms: 50 }
     }
 
     /// What it gets while it says this of records that it has: first and last offset, and how often given out.
@@ -119,7 +120,7 @@ impl Member {
         let partition = json!({"PartitionIndex": 0, "AcknowledgementBatches": said});
         let body = json!({
             "GroupId": "g", "MemberId": self.id, "ShareSessionEpoch": self.epoch,
-            "MaxWaitMs": 50, "MinBytes": 1, "MaxBytes": 1_000_000, "MaxRecords": records,
+            "MaxWaitMs": self.wait_ms, "MinBytes": 1, "MaxBytes": 1_000_000, "MaxRecords": records,
             "BatchSize": records, "ShareAcquireMode": 1, "IsRenewAck": false,
             "Topics": [{"TopicId": self.topic, "Partitions": [partition]}],
             "ForgottenTopicsData": [],
@@ -183,6 +184,21 @@ async fn who_accepts_all_that_may_be_locked_gets_more_with_the_same_answer() {
     assert_eq!(member.fetch(100, &[]), [(0, 99, 1)]);
     assert_eq!(member.fetch(100, &[]), [], "no more may be locked");
     assert_eq!(member.fetch(100, &[(0, 99, ACCEPT)]), [(100, 199, 1)]);
+}
+
+#[tokio::test]
+async fn who_asks_ahead_does_not_wait_for_its_own_records() {
+    let cluster = TestCluster::builder().topic("t", 1).start().await.unwrap();
+    let at = cluster.bootstrap().to_owned();
+    begin_early(&at);
+    configure(&at, "share.partition.max.record.locks", "100");
+    let records: Vec<(&[u8], &[u8])> = vec![(b"k", b"v"); 100];
+    cluster.produce("t", 0, &records).await.unwrap();
+    let mut member = Member::join(&at, "m");
+    assert_eq!(member.fetch(100, &[]), [(0, 99, 1)]);
+    // Left waiting, it would get them again when their locks end.
+    member.wait_ms = 600_000;
+    assert_eq!(member.fetch(100, &[]), []);
 }
 
 #[tokio::test]
@@ -283,7 +299,8 @@ async fn a_new_leader_goes_on_where_the_old_one_was() {
         until("a leader that gives records", || {
             addresses.iter().find_map(|(id, address)| {
                 let client = Client::open(address);
-                let mut member = Member { id: "m", topic: topic.clone(), client, epoch: 0 };
+                let mut member =
+                    Member { id: "m", topic: topic.clone(), client, epoch: 0, wait_ms: 50 };
                 let answer = member.ask(6, &[]);
                 let acquired =
                     answer["Responses"][0]["Partitions"][0]["AcquiredRecords"].as_array()?;

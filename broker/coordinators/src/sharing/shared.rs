@@ -4,6 +4,7 @@
 //! who gets a record. Invariant: one update is written at a time.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_platform::error::KafkaError;
 use ottla_protocol::error_code::ErrorCode;
@@ -85,6 +86,8 @@ pub struct Fetched {
     pub goes_on: bool,
     /// While the member waits.
     pub turn: Option<Turn>,
+    /// For how long, where it stands in its own way ([`SharePartition::patience`]).
+    pub patience: Option<Duration>,
     /// What is free next is here, in the second tier.
     pub(super) older: Option<Offset>,
 }
@@ -188,7 +191,9 @@ impl Shared {
         }
         let place = state.line.join(&wish.watch, rules, seen);
         self.tell(&mut state);
-        Ok(Fetched { turn: Some(Turn { shared: Arc::clone(self), place }), ..Fetched::default() })
+        let turn = Some(Turn { shared: Arc::clone(self), place });
+        let patience = state.queue.patience(wish.now, &wish.member, limits);
+        Ok(Fetched { turn, patience, ..Fetched::default() })
     }
 
     /// Gives a member what was read of the second tier, if it is still free.

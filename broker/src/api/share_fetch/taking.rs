@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::MonoTime;
 use ottla_replication::wait::{Waiting, Watch};
 use ottla_share::partition::Want;
 
@@ -45,6 +46,8 @@ struct Round {
     turns: Vec<Turn>,
     /// There is more to look at.
     goes_on: bool,
+    /// When the member is answered without records, since its own are in the way.
+    until: Option<MonoTime>,
 }
 
 impl Fetching {
@@ -53,7 +56,7 @@ impl Fetching {
         let services = &self.ctx.services;
         let open = |of: &SessionPartition| (*of, self.member.open(&self.ctx, *of));
         let places: Vec<_> = self.partitions.iter().map(open).collect();
-        let mut timer = services.clock.sleep_until(self.deadline);
+        let (mut deadline, mut timer) = (self.deadline, services.clock.sleep_until(self.deadline));
         let mut stopping = services.stopping.clone();
         let mut expired = !may_wait;
         let mut turns = Vec::new();
@@ -62,6 +65,9 @@ impl Fetching {
             let round = self.once(&places, &watch).await;
             if expired || round.found.iter().any(is_something) {
                 return round.found;
+            }
+            if let Some(until) = round.until.filter(|until| *until < deadline) {
+                (deadline, timer) = (until, services.clock.sleep_until(until));
             }
             // Not before the member has looked again: then whoever waits behind it is told of what is left.
             drop(std::mem::replace(&mut turns, round.turns));
@@ -116,6 +122,8 @@ impl Fetching {
                 bytes = bytes.saturating_sub(u32::try_from(fetched.bytes()).unwrap_or(u32::MAX));
                 round.goes_on |= fetched.goes_on;
                 round.turns.extend(fetched.turn.take());
+                let until = fetched.patience.map(|patience| now.plus(patience));
+                round.until = round.until.into_iter().chain(until).min();
             }
             round.found.push((*partition, fetched));
         }

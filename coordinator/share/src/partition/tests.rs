@@ -416,3 +416,21 @@ fn a_batch_that_an_earlier_leader_gave_in_part_holds_nothing_up() {
     let got = queue.acquire(at(0), &member(), want(5), (from, &[batch(0, 29)]), &limits);
     assert_eq!(got, [Acquired { first: 0, last: 4, deliveries: 2 }]);
 }
+
+#[test]
+fn a_member_whose_records_fill_the_locks_waits_by_how_long_it_has_had_them() {
+    let (mut queue, limits) = (SharePartition::new(0, &[]), limits(false));
+    let member: Arc<str> = Arc::from("ahead");
+    let mut take = |millis, records| {
+        let from = queue.next_free(&limits).unwrap();
+        queue.acquire(at(millis), &member, want(records), (from, log(from)), &limits);
+        queue.clone()
+    };
+    assert_eq!(take(0, 6).patience(at(10), "ahead", &limits), None, "there is room for more");
+    // A batch of markers among them takes no lock.
+    take(10, 12);
+    let full = take(10, 3);
+    let patience = |millis| full.patience(at(millis), "ahead", &limits).map(|of| of.as_millis());
+    assert_eq!([10, 18, 90].map(patience), [Some(1), Some(2), Some(20)]);
+    assert_eq!(full.patience(at(90), "other", &limits), None, "it has none of them");
+}
