@@ -13,7 +13,7 @@ use ottla_protocol::model::NodeId;
 use ottla_replication::peer::ControlError;
 
 use crate::api::dispatch;
-use crate::api::forwarding::{PassedOn, answered};
+use crate::api::forwarding::{PassedOn, answered, console};
 use crate::api::handler::{Outcome, RequestContext};
 use crate::cluster::edge::{Answering, Edge, refused};
 use crate::connections::listener;
@@ -35,14 +35,18 @@ impl Edge for Services {
     fn answer_forwarded(self: Arc<Self>, packed: Bytes) -> Answering {
         Box::pin(async move {
             let passed = PassedOn::open(&self, packed)?;
-            let PassedOn { ctx, key, body, takes_pause, is_for_broker } = passed;
+            let PassedOn { ctx, key, body, takes_pause, is_for_broker, sieve } = passed;
             let dispatched = if is_for_broker {
                 let known = dispatch::between_brokers(&ctx, key, body);
                 known.map_err(|reason| refused(ErrorCode::UnsupportedVersion, reason))?
             } else {
                 dispatch::passed_on(&ctx, key, body)
             };
-            answered(&ctx, takes_pause, dispatched.outcome().await).await
+            let mut outcome = dispatched.outcome().await;
+            if let Some(sieve) = sieve {
+                outcome = console::sifted(&self, sieve, outcome).await;
+            }
+            answered(&ctx, takes_pause, outcome).await
         })
     }
 

@@ -265,7 +265,7 @@ impl Caller for Itself {
     fn call(&self, question: Question) -> BoxFuture<'static, Result<Bytes, String>> {
         let (services, connection) = (Arc::clone(&self.services), Arc::clone(&self.connection));
         Box::pin(async move {
-            let Question { node, api_key, api_version, body, lane } = question;
+            let Question { node, api_key, api_version, body, lane, .. } = question;
             if let Some(node) = node.filter(|node| *node != services.node_id) {
                 let cluster = services.cluster().ok_or("there is no other broker")?;
                 let mut packed = BytesMut::with_capacity(4 + body.len());

@@ -34,6 +34,7 @@ use crate::net::remembered::refused_batches::RefusedBatches;
 use crate::net::remembered::turns::Turns;
 use crate::platform::clock::Clock;
 use crate::platform::host::Host;
+use crate::platform::lane::Lane;
 use crate::platform::live_config::{Configuration, LiveConfig};
 use crate::platform::metrics::Metrics;
 use crate::platform::random::RandomSource;
@@ -86,6 +87,8 @@ pub(crate) struct Services {
     pub(crate) turns: Turns,
     pub(crate) creations: Creations,
     pub(crate) refused: RefusedBatches,
+    /// For those that the consoles of other brokers pass on.
+    pub(crate) searches: Lane,
     /// Set where there is an object store.
     pub(crate) restorer: Option<Arc<Restorer>>,
     /// The same, on a broker.

@@ -58,6 +58,7 @@ use crate::net::remembered::refused_batches::RefusedBatches;
 use crate::net::remembered::turns::Turns;
 use crate::platform::clock::{Clock, SystemClock};
 use crate::platform::host::Host;
+use crate::platform::lane::{Lane, Rank};
 use crate::platform::live_config::{Configuration, LiveConfig};
 use crate::platform::memory::MemoryShares;
 use crate::platform::metrics::Metrics;
@@ -489,6 +490,7 @@ fn services(
         clock: Arc::clone(&ground.clock),
         host: ground.host.clone(),
         served: api::served(),
+        searches: Lane::new(Rank::Idle),
         edge: edge_limits(of_broker),
         endpoints,
         access,

@@ -515,6 +515,12 @@ def cluster(stage: Stage) -> None:
         until("a coordinator", lambda: commits(broker, name, TopicPartition("spread", 5, 0)), 60)
     page = stage.page(f"{broker.link}#/topics/spread")
     expect(page.locator("tbody tr")).to_have_count(6)
+    # Each broker looks through what it leads.
+    search = page.get_by_label("Find in records")
+    for text, found in (("in 4", 1), ("in ", 6), ("in 3", 1), ("in 5", 1)):
+        search.fill(text)
+        expect(page.get_by_text(f"{found} found in 6 of 6 records")).to_be_visible()
+        expect(rows(page, text)).to_have_count(found)
     page.goto(f"{broker.link}#/groups")
     expect(page.locator("tbody tr")).to_have_count(4)
     for name in ("one", "two", "three", "four"):

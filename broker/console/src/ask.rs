@@ -17,6 +17,7 @@ use ottla_security::Principal;
 
 use crate::host::{Caller, Question, Sight};
 use crate::problem::Problem;
+use crate::sieve::Sieve;
 
 /// Longer than a controller takes that has to elect another one first.
 const PATIENCE: Duration = Duration::from_secs(35);
@@ -33,16 +34,17 @@ pub(crate) struct User {
     caller: Arc<dyn Caller>,
     clock: Clock,
     lane: Option<Lane>,
+    sieve: Option<Sieve>,
 }
 
 impl User {
     pub(crate) fn new(caller: Arc<dyn Caller>, clock: &Clock) -> Self {
-        Self { caller, clock: Arc::clone(clock), lane: None }
+        Self { caller, clock: Arc::clone(clock), lane: None, sieve: None }
     }
 
-    /// The same, whose long answers are read in this lane.
-    pub(crate) fn in_lane(&self, lane: &Lane) -> Self {
-        Self { lane: Some(lane.clone()), ..self.clone() }
+    /// The same, whose long answers are read in this lane, or sifted by another broker.
+    pub(crate) fn in_lane(&self, lane: &Lane, sieve: Option<Sieve>) -> Self {
+        Self { lane: Some(lane.clone()), sieve, ..self.clone() }
     }
 
     pub(crate) fn principal(&self) -> Principal {
@@ -100,8 +102,8 @@ impl User {
         let mut body = BytesMut::new();
         let encoded = request.encode(&mut body, version);
         encoded.map_err(|error| Problem::invalid(format!("{name}: {error}")))?;
-        let (body, lane) = (body.freeze(), self.lane.clone());
-        let question = Question { node, api_key: Q::KEY, api_version: version, body, lane };
+        let (body, lane, sieve) = (body.freeze(), self.lane.clone(), self.sieve.clone());
+        let question = Question { node, api_key: Q::KEY, api_version: version, body, lane, sieve };
         let patience = if self.lane.is_some() { PATIENCE_IN_LANE } else { PATIENCE };
         let deadline = self.clock.now().mono.plus(patience);
         let answer = tokio::select! {

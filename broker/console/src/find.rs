@@ -5,10 +5,10 @@
 
 use memchr::memmem::Finder;
 use ottla_protocol::records::Record;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// Where it may stand.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Part {
     #[default]
@@ -21,12 +21,19 @@ pub(crate) enum Part {
     Headers,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct Find {
     #[serde(default)]
     pub(crate) text: String,
     #[serde(default, rename = "in")]
     pub(crate) part: Part,
+}
+
+impl Find {
+    /// Whether it leaves out any record.
+    pub(crate) const fn is_search(&self) -> bool {
+        !self.text.is_empty()
+    }
 }
 
 /// A text that was made ready to be looked for.
@@ -53,7 +60,7 @@ pub(crate) fn bytes_of(text: &str) -> Vec<u8> {
 impl Needle {
     /// `None` where every record will do.
     pub(crate) fn new(find: &Find) -> Option<Self> {
-        if find.text.is_empty() {
+        if !find.is_search() {
             return None;
         }
         let is_lower = !find.text.bytes().any(|byte| byte.is_ascii_uppercase());

@@ -16,6 +16,8 @@ use ottla_security::Principal;
 use ottla_security::acl::{Authorizer, ResourceKind};
 use ottla_security::address::Network;
 
+use crate::sieve::Sieve;
+
 /// A Kafka request on its way to a handler.
 #[derive(Clone, Debug)]
 pub struct Question {
@@ -26,6 +28,8 @@ pub struct Question {
     pub body: Bytes,
     /// Where the records of a long answer are read; without one, where other work waits for a disk.
     pub lane: Option<Lane>,
+    /// Of a search: another broker may answer with what [`Sieve::sift`] leaves.
+    pub sieve: Option<Sieve>,
 }
 
 /// Whether somebody may describe a resource, by the ACLs as they are now.

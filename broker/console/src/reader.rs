@@ -1,6 +1,6 @@
 //! Reading spans of a topic's partitions, a little at a time.
 //!
-//! Owns: which span comes next, one round of Fetch requests, and what of their records is shown. Never: keeps
+//! Owns: which span comes next, and one round of Fetch requests. Never: looks into a batch, or keeps
 //! anything between two requests of the page: how far it is stands in what the page sends back. Invariants: a
 //! request ends after a share of a second or some MB, so that a search can be stopped at any time; one user
 //! searches once at a time, and rests as long as a round took: clients go first.
@@ -9,37 +9,33 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, TopicName};
 use ottla_platform::lane::Lane;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::records::{Batch, BatchIter, ControlRecord, ControlType, EndTxnMarker};
+use serde_json::Value;
 
 use crate::ask::{ONLOOKER, User, text};
-use crate::find::Needle;
+use crate::find::Find;
 use crate::offsets::offsets_at;
 use crate::problem::{self, Problem};
 use crate::room::Room;
 use crate::sample::Topic;
-use crate::shown::{Ended, ShownRecord};
+use crate::sieve::{FETCH_VERSION, Sieve, has_records};
 use crate::span::{FOREVER, Span};
 
 /// What one request of the page may take.
 const TIME_MAX: Duration = Duration::from_millis(300);
 const BYTES_MAX: usize = 16 * 1024 * 1024;
-/// What one round asks for in all, and of each partition at least. A search asks its own broker for more:
-/// to find a range keeps a thread from clients, as long for a short one as for a long one. Between brokers a
-/// long answer would hold up replication.
+/// What one round asks for in all, and of each partition at least. A search asks for more: to find a range
+/// keeps a thread from clients, as long for a short one as for a long one.
 const ROUND_BYTES: i32 = 1024 * 1024;
 const SEARCH_ROUND_BYTES: i32 = 8 * 1024 * 1024;
 const PARTITION_BYTES: i32 = 64 * 1024;
 /// The widest span that is read at once from its end on.
 const WIDTH_MAX: u16 = 5000;
-/// A compressed batch may grow to this.
-const BATCH_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 const COMMITTED: i8 = 1;
 const UNCOMMITTED: i8 = 0;
@@ -49,11 +45,9 @@ const UNCOMMITTED: i8 = 0;
 pub(crate) struct Reading<'a> {
     pub(crate) user: &'a User,
     pub(crate) room: &'a Room,
-    /// The broker that this runs in.
-    pub(crate) here: i32,
     pub(crate) name: &'a str,
     pub(crate) topic: &'a Topic,
-    pub(crate) needle: Option<Arc<Needle>>,
+    pub(crate) find: &'a Find,
     /// From the newest on.
     pub(crate) backwards: bool,
     pub(crate) limit: usize,
@@ -64,7 +58,7 @@ pub(crate) struct Reading<'a> {
 /// What was read.
 #[derive(Debug, Default)]
 pub(crate) struct Read {
-    pub(crate) records: Vec<ShownRecord>,
+    pub(crate) records: Vec<Value>,
     /// Records looked at, and their bytes.
     pub(crate) seen: u64,
     pub(crate) bytes: usize,
@@ -77,7 +71,7 @@ struct Piece {
     partition: i32,
     span: Span,
     data: PartitionData,
-    is_open: bool,
+    sieve: Arc<Sieve>,
 }
 
 impl Reading<'_> {
@@ -113,14 +107,14 @@ impl Reading<'_> {
             {
                 return Ok(read);
             }
-            if self.needle.is_some() {
+            if self.find.is_search() {
                 clock.sleep_until(now.plus(now.since(round))).await;
             }
         }
     }
 
-    const fn round_bytes(&self, leader: i32) -> i32 {
-        if self.needle.is_some() && leader == self.here { SEARCH_ROUND_BYTES } else { ROUND_BYTES }
+    const fn round_bytes(&self) -> i32 {
+        if self.find.is_search() { SEARCH_ROUND_BYTES } else { ROUND_BYTES }
     }
 
     /// What is asked for of one of so many partitions: more than a page does only as far as the span has it.
@@ -131,11 +125,11 @@ impl Reading<'_> {
         let records = of.start.zip(of.end).map_or(0, |(start, end)| end - start);
         let each = of.bytes.checked_div(records).unwrap_or(0);
         let left = (span.high - span.next).saturating_mul(each + each / 4);
-        i32::try_from(left).unwrap_or(i32::MAX).min(self.round_bytes(of.leader) / count).max(least)
+        i32::try_from(left).unwrap_or(i32::MAX).min(self.round_bytes() / count).max(least)
     }
 
     const fn lane(&self) -> &Lane {
-        self.room.lane(self.needle.is_some())
+        self.room.lane(self.find.is_search())
     }
 
     /// Goes on with the span below where one is read from the end.
@@ -151,7 +145,7 @@ impl Reading<'_> {
         let starts = offsets_at(self.user, self.name, self.topic, &done, -2).await?;
         let share = self.limit / spans.len().max(1);
         let width =
-            if self.needle.is_some() { i64::from(WIDTH_MAX) } else { share.clamp(10, 1000) as i64 };
+            if self.find.is_search() { i64::from(WIDTH_MAX) } else { share.clamp(10, 1000) as i64 };
         for index in done {
             let Some(span) = spans.get_mut(&index) else { continue };
             let start = starts.get(&index).copied().unwrap_or(span.low).min(span.low);
@@ -184,8 +178,9 @@ impl Reading<'_> {
         }
         // Nobody waits at one door while there is something behind another.
         let wait_ms = if open.is_empty() { wait_ms } else { 0 };
-        let user = &self.user.in_lane(self.lane());
         let answers = asked.into_iter().map(|((leader, isolation), partitions)| async move {
+            let sieve = self.sieve(spans, &partitions, isolation);
+            let user = self.user.in_lane(self.lane(), self.find.is_search().then(|| sieve.clone()));
             let topic = FetchTopic::default()
                 .with_topic(TopicName(text(self.name)))
                 .with_partitions(partitions);
@@ -193,23 +188,31 @@ impl Reading<'_> {
                 .with_replica_id(ONLOOKER.into())
                 .with_max_wait_ms(wait_ms)
                 .with_min_bytes(i32::from(wait_ms > 0))
-                .with_max_bytes(self.round_bytes(leader))
+                .with_max_bytes(self.round_bytes())
                 .with_isolation_level(isolation)
                 .with_session_epoch(-1)
                 .with_topics(vec![topic]);
-            (isolation, user.ask_node(leader, 12, &request).await)
+            (Arc::new(sieve), user.ask_node(leader, FETCH_VERSION, &request).await)
         });
         let mut pieces = Vec::new();
-        for (isolation, answer) in join_all(answers).await {
+        for (sieve, answer) in join_all(answers).await {
             let answer = answer?;
             problem::check(answer.error_code, None)?;
             for data in answer.responses.into_iter().flat_map(|topic| topic.partitions) {
                 let partition = data.partition_index;
                 let Some(span) = spans.get(&partition).copied() else { continue };
-                pieces.push(Piece { partition, span, data, is_open: isolation == UNCOMMITTED });
+                pieces.push(Piece { partition, span, data, sieve: Arc::clone(&sieve) });
             }
         }
         Ok(pieces)
+    }
+
+    fn sieve(&self, spans: &BTreeMap<i32, Span>, asked: &[FetchPartition], isolation: i8) -> Sieve {
+        let spans = asked.iter().filter_map(|of| Some((of.partition, *spans.get(&of.partition)?)));
+        // All of a span at once; the page could send a wider one than it got.
+        let limit = if self.backwards { usize::from(WIDTH_MAX) } else { self.limit };
+        let (find, is_open) = (self.find.clone(), isolation == UNCOMMITTED);
+        Sieve { find, limit, is_open, spans: spans.collect() }
     }
 
     /// Takes over what one partition gave; answers with how far its span is.
@@ -230,20 +233,19 @@ impl Reading<'_> {
         problem::check(piece.data.error_code, None)?;
         let high_watermark = piece.data.high_watermark;
         let stable = piece.data.last_stable_offset;
-        if piece.data.records.as_ref().is_none_or(Bytes::is_empty) {
-            if !piece.is_open && span.next >= stable && span.next < high_watermark {
+        if !has_records(&piece.data) {
+            if !piece.sieve.is_open && span.next >= stable && span.next < high_watermark {
                 open.insert(partition);
             } else if span.next >= high_watermark && span.high != FOREVER {
                 span.next = span.high;
             }
             return Ok(span);
         }
-        let (needle, limit) = (self.needle.clone(), self.limit);
-        // All of a span at once; the page could send a wider one than it got.
-        let limit = if self.backwards { usize::from(WIDTH_MAX) } else { limit };
-        let decoded = self.lane().work(move || decode(&piece, needle.as_deref(), limit)).await;
-        let (part, next) = decoded.ok_or_else(|| Problem::silent("reading failed"))??;
-        span.next = next;
+        let sifted = self.lane().work(move || piece.sieve.sifted(&piece.data)).await;
+        let part = sifted.ok_or_else(|| Problem::silent("reading failed"))?.map_err(|error| {
+            Problem::silent(format!("partition {partition} is unreadable here: {error}"))
+        })?;
+        span.next = part.next;
         read.seen += part.seen;
         read.bytes += part.bytes;
         read.records.extend(part.records);
@@ -251,99 +253,13 @@ impl Reading<'_> {
     }
 }
 
-/// What is to be shown of a piece, and the offset after what was looked at.
-fn decode(piece: &Piece, needle: Option<&Needle>, limit: usize) -> Result<(Read, i64), Problem> {
-    let unreadable = |error: String| {
-        Problem::silent(format!("partition {} is unreadable here: {error}", piece.partition))
-    };
-    let bytes = piece.data.records.clone().unwrap_or_default();
-    let mut aborted = Aborted::of(&piece.data);
-    let (mut read, mut next) = (Read::default(), piece.span.next);
-    for batch in BatchIter::new(&bytes) {
-        let batch = batch.map_err(|error| unreadable(error.to_string()))?;
-        let header = batch.header();
-        let last = header.base_offset.get() + i64::from(header.last_offset_delta);
-        let ended = aborted.end_of(&batch, last, piece.is_open);
-        if header.attributes.is_control() || last < next {
-            next = next.max(last + 1);
-            continue;
-        }
-        read.bytes += batch.bytes().len();
-        let records =
-            batch.records(BATCH_BYTES_MAX).map_err(|error| unreadable(error.to_string()))?;
-        for record in &records {
-            let record = record.map_err(|error| unreadable(error.to_string()))?;
-            let offset = record.offset.get();
-            if offset < next {
-                continue;
-            }
-            if offset >= piece.span.high || read.records.len() >= limit {
-                return Ok((read, offset.min(piece.span.high)));
-            }
-            next = offset + 1;
-            read.seen += 1;
-            if needle.is_none_or(|needle| needle.is_in(&record)) {
-                read.records.push(ShownRecord::of(piece.partition, &batch, &record, ended));
-            }
-        }
-        next = next.max(last + 1);
-    }
-    Ok((read, next))
-}
-
-/// Which transactions came to nothing.
-struct Aborted {
-    /// First offset and producer of those that are still to come.
-    ahead: Vec<(i64, i64)>,
-    now: BTreeSet<i64>,
-}
-
-impl Aborted {
-    fn of(data: &PartitionData) -> Self {
-        let all = data.aborted_transactions.iter().flatten();
-        let mut ahead: Vec<_> = all.map(|of| (of.first_offset, of.producer_id.0)).collect();
-        ahead.sort_unstable_by(|one, other| other.cmp(one));
-        Self { ahead, now: BTreeSet::new() }
-    }
-
-    /// How the transaction of a batch ended, where it has one.
-    fn end_of(&mut self, batch: &Batch<'_>, last: i64, is_open: bool) -> Option<Ended> {
-        while let Some((_, producer)) = self.ahead.pop_if(|(first, _)| *first <= last) {
-            self.now.insert(producer);
-        }
-        let (header, producer) = (batch.header(), batch.header().producer_id.get());
-        if header.attributes.is_control() {
-            if is_abort(batch) {
-                self.now.remove(&producer);
-            }
-            return None;
-        }
-        let ended = if is_open {
-            Ended::Open
-        } else if self.now.contains(&producer) {
-            Ended::Aborted
-        } else {
-            Ended::Committed
-        };
-        header.attributes.is_transactional().then_some(ended)
-    }
-}
-
-fn is_abort(batch: &Batch<'_>) -> bool {
-    let Ok(records) = batch.records(PARTITION_BYTES as usize) else { return false };
-    records.iter().map_while(Result::ok).any(|record| {
-        let control = ControlRecord::decode(record.key, record.value);
-        matches!(control, Ok(ControlRecord::EndTxn(EndTxnMarker { kind: ControlType::Abort, .. })))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::find::Find;
     use crate::host::{Caller, Question, Sight};
     use crate::pretended::framed;
     use crate::sample::Partition;
+    use bytes::Bytes;
     use futures_util::future::BoxFuture;
     use kafka_protocol::messages::FetchResponse;
     use kafka_protocol::messages::fetch_response::FetchableTopicResponse;
@@ -427,14 +343,13 @@ mod tests {
         let (replicas, in_sync, start, end) = Default::default();
         let led = Partition { index: 0, leader: 1, replicas, in_sync, start, end, bytes: 0 };
         let topic = Topic { partitions: vec![led], ..Topic::default() };
-        let needle = Needle::new(&Find { text: text.to_owned(), ..Find::default() });
+        let find = Find { text: text.to_owned(), ..Find::default() };
         let reading = Reading {
             user: &user,
             room: &room,
-            here: 1,
             name: "t",
             topic: &topic,
-            needle: needle.map(Arc::new),
+            find: &find,
             backwards: false,
             limit: 100,
             wait_ms: 0,
@@ -446,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_asks_its_own_broker_for_more_as_far_as_it_looks() {
+    fn a_search_asks_for_more_as_far_as_it_looks() {
         let clock: Clock = Arc::new(Times::default());
         let (user, room) = (User::new(Arc::new(Log::default()), &clock), Room::default());
         let (start, end, bytes) = (Some(0), Some(1_000_000), 1_000_000_000);
@@ -454,15 +369,14 @@ mod tests {
             let (replicas, in_sync) = Default::default();
             Partition { index: leader, leader, replicas, in_sync, start, end, bytes }
         };
-        let topic = Topic { partitions: vec![led(1), led(2)], ..Topic::default() };
-        let needle = Needle::new(&Find { text: "x".to_owned(), ..Find::default() }).map(Arc::new);
+        let topic = Topic { partitions: vec![led(1)], ..Topic::default() };
+        let find = &Find { text: "x".to_owned(), ..Find::default() };
         let (user, room, topic, name) = (&user, &room, &topic, "t");
-        let (here, backwards, limit, wait_ms) = (1, false, 100, 0);
-        let search = Reading { user, room, here, name, topic, needle, backwards, limit, wait_ms };
+        let (backwards, limit, wait_ms) = (false, 100, 0);
+        let search = Reading { user, room, name, topic, find, backwards, limit, wait_ms };
         let asked = |index, high| search.bytes_for(index, Span { low: 0, next: 0, high }, 1);
         assert_eq!(asked(1, FOREVER), SEARCH_ROUND_BYTES);
         assert_eq!((asked(1, 2000), asked(1, 10)), (2_500_000, ROUND_BYTES));
-        assert_eq!(asked(2, FOREVER), ROUND_BYTES, "another broker leads it");
     }
 
     #[tokio::test]

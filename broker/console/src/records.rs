@@ -4,7 +4,6 @@
 //! (`position`).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -15,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::ask::{ONLOOKER, text};
 use crate::asking::Asking;
-use crate::find::{Find, Needle};
+use crate::find::Find;
 use crate::problem::{self, Problem};
 use crate::reader::Reading;
 use crate::room::Share;
@@ -58,12 +57,8 @@ pub(crate) struct Part {
 
 /// Reads on from where the page is.
 pub(crate) async fn read(asking: &Asking, wanted: Wanted) -> Result<Value, Problem> {
-    let needle = Needle::new(&wanted.find).map(Arc::new);
     let user = asking.user.principal().to_string();
-    let _turn = match &needle {
-        Some(_) => Some(asking.searches.take(user).await),
-        None => None,
-    };
+    let _turn = if wanted.find.is_search() { Some(asking.searches.take(user).await) } else { None };
     let sample = asking.sample().await?;
     let (_, topic) = sample.topic(&wanted.topic)?;
     let spans = wanted.at.iter().map(|(partition, span)| Ok((*partition, Span::try_from(span)?)));
@@ -74,10 +69,9 @@ pub(crate) async fn read(asking: &Asking, wanted: Wanted) -> Result<Value, Probl
     let reading = Reading {
         user: &asking.user,
         room: &asking.room,
-        here: asking.host.facts().node_id.0,
         name: &wanted.topic,
         topic,
-        needle,
+        find: &wanted.find,
         backwards: wanted.backwards,
         limit: wanted.limit.clamp(1, LIMIT_MAX),
         wait_ms: if place.is_some() { wanted.wait_ms.min(WAIT_MAX_MS) } else { 0 },

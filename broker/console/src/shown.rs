@@ -81,6 +81,16 @@ fn digits(bytes: &[u8]) -> String {
 }
 
 impl ShownRecord {
+    /// How long its JSON is, about.
+    pub(crate) fn weight(&self) -> usize {
+        let of = |shown: &Option<Shown>| {
+            let text = shown.as_ref().and_then(|shown| shown.text.as_ref().or(shown.hex.as_ref()));
+            text.map_or(0, String::len) + 32
+        };
+        let headers = self.headers.iter().map(|(name, value)| name.len() + of(value));
+        of(&self.key) + of(&self.value) + headers.sum::<usize>() + 128
+    }
+
     pub(crate) fn of(
         partition: i32,
         batch: &Batch<'_>,

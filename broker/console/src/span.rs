@@ -11,7 +11,7 @@ pub(crate) const FOREVER: i64 = i64::MAX;
 
 /// A span of offsets that is being read: from `low` to `high`, and how far. Whoever reads from the end goes
 /// on with the span below.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Span {
     pub(crate) low: i64,
     pub(crate) next: i64,

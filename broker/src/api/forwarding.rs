@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use ottla_console::Sieve;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Offset};
 use ottla_replication::peer::ControlError;
@@ -57,6 +58,9 @@ struct Envelope {
     /// Whether this very broker is asked, which need not be the controller.
     #[serde(default)]
     is_for_broker: bool,
+    /// Of the console's search: what is wanted of the records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sieve: Option<Sieve>,
 }
 
 /// What the controller gives back: the end of its metadata, for how long the client is not served, and the
@@ -115,6 +119,7 @@ pub(super) fn to_controller(
             may_delegate: ctx.connection.visitor.session().may_delegate(),
             takes_pause: true,
             is_for_broker: false,
+            sieve: None,
         };
         let packed = pack(&envelope, &body);
         let deadline = ctx.now.mono.plus(within);
@@ -208,6 +213,7 @@ pub(crate) struct PassedOn {
     pub(crate) takes_pause: bool,
     /// Whether this very broker is asked, and not the controller.
     pub(crate) is_for_broker: bool,
+    pub(crate) sieve: Option<Sieve>,
 }
 
 impl PassedOn {
@@ -240,8 +246,8 @@ impl PassedOn {
             refused: None,
             broker: None,
         };
-        let Envelope { key, takes_pause, is_for_broker, .. } = envelope;
-        Ok(Self { ctx, key, body, takes_pause, is_for_broker })
+        let Envelope { key, takes_pause, is_for_broker, sieve, .. } = envelope;
+        Ok(Self { ctx, key, body, takes_pause, is_for_broker, sieve })
     }
 }
 
@@ -373,6 +379,7 @@ mod tests {
             may_delegate: false,
             takes_pause: false,
             is_for_broker: false,
+            sieve: None,
         };
         let packed = pack(&envelope, &Bytes::from_static(b"body"));
         let (opened, body) = unpack(packed.clone()).unwrap();
