@@ -16,7 +16,7 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 public class Reader {
   private static final Duration POLL = Duration.ofMillis(100);
   /** Whoever is slower is judged by what it has read by then. */
-  private static final long NANOS_MAX = Duration.ofSeconds(10).toNanos();
+  private static final long NANOS_MAX = Duration.ofSeconds(5).toNanos();
 
   public static void main(String[] words) {
     var topics = List.of(words[1]);

@@ -72,8 +72,8 @@ class Ottla:
         line = self.process.stdout.readline()
         if not line:
             sys.exit(f"ottla did not start:\n{self.log.read_text(errors='replace')[-2000:]}")
-        ready = json.loads(line)
-        self.bootstrap, self.pid = ready["bootstrap"], ready["pid"]
+        self.said = json.loads(line)
+        self.bootstrap, self.pid = self.said["bootstrap"], self.said["pid"]
         return self
 
     def __exit__(self, *_):

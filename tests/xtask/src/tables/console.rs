@@ -14,6 +14,16 @@ const ROWS: &[(&str, &str, &str, &str)] = &[
     ("viewers-1", "one page is open", "looks_per_s", "cpu_percent"),
     ("viewers-10", "ten are", "looks_per_s", "cpu_percent"),
 ];
+const CLUSTERS: [(u8, &str); 2] = [(1, "one node"), (3, "three replicas")];
+const TIMES: [&str; 7] = [
+    "a record is acknowledged by",
+    "in",
+    "alone",
+    "beside a search, newest first",
+    "ratio",
+    "oldest first",
+    "ratio",
+];
 
 pub(super) fn render(data: &Value) -> Result<String> {
     let shown = |row: &str, key: &str| {
@@ -24,20 +34,26 @@ pub(super) fn render(data: &Value) -> Result<String> {
         vec![(*words).to_owned(), shown(row, looks), shown(row, cpu)]
     });
     let viewers: Vec<_> = viewers.collect();
-    let times = [("p50, ms", "p50_ms"), ("p99, ms", "p99_ms")].map(|(words, key)| {
-        let of = |row: &str| {
-            figures(&data["rows"][row], key).with_context(|| format!("{row} without {key}"))
-        };
-        let (without, with) = (of("without-search")?, of("with-search")?);
-        let ratio = number(with.median / without.median);
-        Ok(vec![words.to_owned(), without.text(), with.text(), ratio])
-    });
-    let times = times.into_iter().collect::<Result<Vec<_>>>()?;
+    let mut times = Vec::new();
+    for (nodes, cluster) in CLUSTERS {
+        for (words, key) in [("p50, ms", "p50_ms"), ("p99, ms", "p99_ms")] {
+            let of = |search: &str| {
+                let row = format!("{nodes}-{search}");
+                figures(&data["rows"][&row], key).with_context(|| format!("{row} without {key}"))
+            };
+            let alone = of("alone")?;
+            let mut row = vec![cluster.to_owned(), words.to_owned(), alone.text()];
+            for beside in [of("newest-first")?, of("oldest-first")?] {
+                row.extend([beside.text(), number(beside.median / alone.median)]);
+            }
+            times.push(row);
+        }
+    }
     Ok(format!(
         "{}\n\n{}\n{}",
         conditions(data)?,
         markdown(&["", "looks at the cluster a second", "processor, % of a core"], &viewers),
-        markdown(&["a record is acknowledged in", "alone", "beside a search", "ratio"], &times)
+        markdown(&TIMES, &times)
     ))
 }
 
@@ -54,12 +70,16 @@ mod tests {
             "date": "d", "machine": {"cpu": "c", "cores": 2, "memory_gib": 24}, "rounds": 1,
             "load_start": 0, "load_end": 0, "note": "n",
             "rows": {"viewers-0": viewers(0.0), "viewers-1": viewers(0.5), "viewers-10": viewers(0.5),
-                     "without-search": times(1.0), "with-search": times(1.5)},
+                     "1-alone": times(1.0), "1-newest-first": times(1.5), "1-oldest-first": times(2.0),
+                     "3-alone": times(2.0), "3-newest-first": times(2.5), "3-oldest-first": times(3.0)},
         }));
         let text = text.unwrap();
-        for row in
-            ["| nobody looks | 0 | 0.25 |", "| ten are | 0.50 | 0.25 |", "| 1.00 | 1.50 | 1.50 |"]
-        {
+        for row in [
+            "| nobody looks | 0 | 0.25 |",
+            "| ten are | 0.50 | 0.25 |",
+            "| one node | p50, ms | 1.00 | 1.50 | 1.50 | 2.00 | 2.00 |",
+            "| three replicas | p99, ms | 4.00 | 5.00 | 1.25 | 6.00 | 1.50 |",
+        ] {
             assert!(text.contains(row), "{row}: {text}");
         }
     }

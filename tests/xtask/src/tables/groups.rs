@@ -8,9 +8,15 @@ use serde_json::Value;
 use super::markdown;
 use super::perf::number;
 
-const KINDS: [(&str, &str); 2] = [("consumer", "a consumer"), ("share", "a share group's member")];
-const FIGURES: [(&str, &str); 2] =
-    [("records_per_s", "records/s"), ("cpu_us_per_record", "CPU-µs per record")];
+const QUEUE: [&str; 7] = [
+    "records/s",
+    "client",
+    "a consumer: Kafka",
+    "Ottla",
+    "a share group's member: Kafka",
+    "Ottla",
+    "Ottla's member / its consumer",
+];
 
 pub(super) fn render(data: &Value) -> Result<String> {
     let figure = |path: &str| {
@@ -23,21 +29,25 @@ pub(super) fn render(data: &Value) -> Result<String> {
         Ok(vec![load, name.to_owned(), number(kafka), number(ottla), number(ottla / kafka)])
     };
     let (idle, starting) = (number(figure("/idle/members")?), number(figure("/start/members")?));
-    let mut rows = vec![
+    let rows = vec![
         row(format!("{idle} idle members, ten in a group"), "CPU, %", "/idle/core_percent/*")?,
         row(format!("{starting} members start at once"), "s until stable", "/start/seconds/*")?,
     ];
-    for size in data["queue"].as_object().context("queue")?.keys() {
-        for ((kind, who), (key, name)) in KINDS.iter().flat_map(|of| FIGURES.map(|it| (of, it))) {
-            let path = format!("/queue/{size}/*/{kind}/{key}");
-            rows.push(row(format!("{who} reads {size} B"), name, &path)?);
-        }
-    }
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let mut queues = Vec::new();
+    for (index, of) in data["queue"].as_array().context("queue")?.iter().enumerate() {
+        let rate = |who, kind| figure(&format!("/queue/{index}/{who}/{kind}/records_per_s"));
+        let mut row = vec![text(&of["topic"]), text(&of["client"])];
+        for kind in ["consumer", "share"] {
+            row.extend([number(rate("kafka", kind)?), number(rate("ottla", kind)?)]);
+        }
+        row.push(number(rate("ottla", "share")? / rate("ottla", "consumer")?));
+        queues.push(row);
+    }
     Ok(format!(
         "{}, {} ({} cores), the best of {} rounds; {}.\n\n{}\nIdle members cost their heartbeats: a program \
          that only answers them takes {} % of a core, and Ottla {} % with \
-         `group.consumer.heartbeat.interval.ms=15000` in the place of 5 s.",
+         `group.consumer.heartbeat.interval.ms=15000` in the place of 5 s.\n\n{}",
         text(&data["date"]),
         text(&data["machine"]["cpu"]),
         text(&data["machine"]["cores"]),
@@ -46,5 +56,6 @@ pub(super) fn render(data: &Value) -> Result<String> {
         markdown(&["load", "figure", "Kafka", "Ottla", "Ottla / Kafka"], &rows),
         number(figure("/idle/core_percent/floor")?),
         number(figure("/idle/core_percent/ottla_15_s")?),
+        markdown(&QUEUE, &queues),
     ))
 }
