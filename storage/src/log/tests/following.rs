@@ -37,9 +37,11 @@ fn followed(mut left: &[LeaderBatch], at_once: usize) -> (Vec<(String, Bytes)>, 
 fn batches_that_come_together_are_written_together_and_stored_as_if_alone() {
     let mut leader = Fixture::small_segments().create();
     for producer in 1..6 {
-        fill(&mut leader, 4);
+        fill(&mut leader, 3);
         append(&mut leader, from_producer(producer, 0, 0, true));
         end(&mut leader, producer, ControlType::Abort);
+        // The stable offset behind the marker is not where the next transaction begins.
+        fill(&mut leader, 1);
         append(&mut leader, from_producer(producer + 10, 0, 0, true));
         end(&mut leader, producer + 10, ControlType::Commit);
     }
