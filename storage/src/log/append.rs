@@ -152,8 +152,8 @@ impl PartitionLog {
     }
 
     /// The same for whole batches whose CRCs were found good. The first is appended, and in the same write
-    /// those behind it that go on from it in its segment: the files are as if each had come alone. Answers
-    /// how many that were.
+    /// those behind it that go on from it in its segment. The files are as if each had come alone, except
+    /// that an index that fills up meanwhile ends its segment behind them. Answers how many that were.
     ///
     /// # Errors
     ///
