@@ -170,8 +170,8 @@ async fn records_are_with_one_member_at_a_time() {
     );
 }
 
-#[tokio::test]
-async fn who_accepts_all_that_may_be_locked_gets_more_with_the_same_answer() {
+/// A member that has the first of two batches, and with it all that may be locked.
+async fn with_full_locks() -> (TestCluster, Member) {
     let cluster = TestCluster::builder().topic("t", 1).start().await.unwrap();
     let at = cluster.bootstrap().to_owned();
     begin_early(&at);
@@ -182,20 +182,19 @@ async fn who_accepts_all_that_may_be_locked_gets_more_with_the_same_answer() {
     }
     let mut member = Member::join(&at, "m");
     assert_eq!(member.fetch(100, &[]), [(0, 99, 1)]);
+    (cluster, member)
+}
+
+#[tokio::test]
+async fn who_accepts_all_that_may_be_locked_gets_more_with_the_same_answer() {
+    let (_cluster, mut member) = with_full_locks().await;
     assert_eq!(member.fetch(100, &[]), [], "no more may be locked");
     assert_eq!(member.fetch(100, &[(0, 99, ACCEPT)]), [(100, 199, 1)]);
 }
 
 #[tokio::test]
 async fn who_asks_ahead_does_not_wait_for_its_own_records() {
-    let cluster = TestCluster::builder().topic("t", 1).start().await.unwrap();
-    let at = cluster.bootstrap().to_owned();
-    begin_early(&at);
-    configure(&at, "share.partition.max.record.locks", "100");
-    let records: Vec<(&[u8], &[u8])> = vec![(b"k", b"v"); 100];
-    cluster.produce("t", 0, &records).await.unwrap();
-    let mut member = Member::join(&at, "m");
-    assert_eq!(member.fetch(100, &[]), [(0, 99, 1)]);
+    let (_cluster, mut member) = with_full_locks().await;
     // Left waiting, it would get them again when their locks end.
     member.wait_ms = 600_000;
     assert_eq!(member.fetch(100, &[]), []);
