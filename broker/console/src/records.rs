@@ -18,13 +18,12 @@ use crate::find::Find;
 use crate::problem::{self, Problem};
 use crate::reader::Reading;
 use crate::room::Share;
+use crate::sieve::BATCH_BYTES_MAX;
 use crate::span::{Span, SpanText};
 
 /// The most that is shown for one question, and how long a follower waits.
 const LIMIT_MAX: usize = 500;
 const WAIT_MAX_MS: i32 = 1500;
-/// A compressed batch may grow to this.
-const BATCH_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Wanted {

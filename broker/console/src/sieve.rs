@@ -25,7 +25,7 @@ const SIFTED: i32 = 10_000;
 /// What was found in one answer goes over a link: about so much of it.
 const FOUND_BYTES_MAX: usize = 1024 * 1024;
 /// A compressed batch may grow to this.
-const BATCH_BYTES_MAX: usize = 256 * 1024 * 1024;
+pub(crate) const BATCH_BYTES_MAX: usize = 256 * 1024 * 1024;
 const MARKER_BYTES_MAX: usize = 64 * 1024;
 
 /// What is wanted of the records that a Fetch gives.
