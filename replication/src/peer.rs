@@ -21,11 +21,7 @@ mod connect;
 pub mod control;
 pub mod dial;
 mod driving;
-pub mod error;
-mod frame;
 pub mod groups;
-mod heartbeat;
-pub mod hello;
 mod link;
 mod links;
 pub mod network;
@@ -35,7 +31,6 @@ mod server;
 pub mod settings;
 mod shared;
 mod traffic;
-mod wire;
 
 use std::fmt;
 use std::sync::Arc;
@@ -43,40 +38,40 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::model::{NodeId, Uuid};
+use ottla_turns::crew;
+use ottla_wire::frame::{FrameKind, OutFrame};
+use ottla_wire::hello::Lane;
+use ottla_wire::primitives::WireWrite;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 pub use control::{ControlError, ControlKind, ControlService};
 pub use dial::{AddressBook, Dial, PeerStream, TcpDial};
-pub use error::{Fault, LinkError, PeerError, Refusal};
 pub use groups::{
     GroupAnswer, GroupFault, GroupLeadership, GroupRpc, GroupStarter, Groups, IncomingSnapshot,
     SnapshotSink, SnapshotSource,
 };
-pub use hello::{MAGIC, PeerInfo};
 pub use network::GroupNetwork;
 pub use ottla_leaders::throttle::{Throttle, ThrottleSettings, ThrottledReplicas};
+pub use ottla_wire::error::{Fault, LinkError, PeerError, Refusal};
+pub use ottla_wire::hello::{MAGIC, PeerInfo};
+pub use ottla_wire::primitives::CodecError;
 pub use raft_codec::SnapshotMeta;
 pub use settings::PeerSettings;
 pub use shared::{PeerProblem, WallClock};
 pub use traffic::Traffic;
-pub use wire::CodecError;
 
 use self::calls::Calls;
 use self::connect::{Connected, FIRST_SEQUENCE, connect};
 use self::driving::Driving;
-use self::frame::{FrameKind, OutFrame};
-use self::hello::Lane;
 use self::links::Links;
 use self::outbound::Outbound;
 use self::server::Visitors;
 use self::shared::{Shared, SharedParts};
-use self::wire::WireWrite;
 use crate::leadership::LeadershipTable;
 use crate::liveness::Liveness;
 use crate::raft::GroupId;
-use ottla_turns::crew;
 
 /// What [`Peers`] is made of.
 pub struct PeerParts {

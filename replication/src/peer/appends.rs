@@ -27,12 +27,12 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendEr
 use tokio::time::Sleep;
 
 use super::calls::{Answer, Waiting};
-use super::error::PeerError;
 use super::groups::SnapshotSource;
 use super::network::{AppendResult, ReplicaClient, RpcError, rpc_error};
 use super::raft_codec::{self as codec, APPEND_ENTRIES_MAX, AppendPart};
-use super::wire::WireReader;
 use crate::raft::{Batch, Entry, LogId, Payload, TypeConfig};
+use ottla_wire::error::PeerError;
+use ottla_wire::primitives::WireReader;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 

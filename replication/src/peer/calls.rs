@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::model::MonoTime;
+use ottla_wire::error::{Fault, LinkError, PeerError};
+use ottla_wire::frame::{Frame, FrameKind};
+use ottla_wire::primitives::WireReader;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::error::{Fault, LinkError, PeerError};
-use super::frame::{Frame, FrameKind};
 use super::outbound::Room;
-use super::wire::WireReader;
 
 /// What a call came to: the head of the answer, as there are no payloads in answers.
 pub(crate) type Answer = Result<bytes::Bytes, PeerError>;

@@ -5,17 +5,17 @@
 use std::collections::VecDeque;
 
 use ottla_protocol::model::NodeId;
+use ottla_wire::error::{LinkError, Refusal};
+use ottla_wire::frame::{FrameKind, FrameReader, OutFrame};
+use ottla_wire::hello::{
+    HELLO_BYTES_MAX, Hello, Lane, MAGIC, PeerInfo, VERSION, check_answer, read_info,
+};
+use ottla_wire::primitives::WireReader;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 
 use super::dial::PeerStream;
-use super::error::{LinkError, Refusal};
-use super::frame::{FrameKind, FrameReader, OutFrame};
-use super::hello::{
-    HELLO_BYTES_MAX, Hello, Lane, MAGIC, PeerInfo, VERSION, check_answer, read_info,
-};
 use super::outbound::write_all;
 use super::shared::Shared;
-use super::wire::WireReader;
 
 /// A connection whose two ends know each other.
 pub(crate) struct Connected {

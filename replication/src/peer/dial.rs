@@ -7,9 +7,8 @@ use std::io;
 
 use futures_util::future::BoxFuture;
 use ottla_protocol::model::NodeId;
+use ottla_wire::hello::PeerInfo;
 use tokio::io::{AsyncRead, AsyncWrite};
-
-use super::hello::PeerInfo;
 
 /// A connection to a peer: TCP, TLS over it, or anything that a test makes.
 pub trait PeerStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}

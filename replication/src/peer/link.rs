@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::model::{MonoTime, NodeId};
+use ottla_wire::error::{LinkError, PeerError};
+use ottla_wire::frame::{FrameKind, OutFrame};
+use ottla_wire::heartbeat::{Heartbeat, HeartbeatAnswer};
+use ottla_wire::hello::{Lane, PeerInfo};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::calls::{Calls, Waiting};
 use super::connect::{Connected, FIRST_SEQUENCE, connect};
-use super::error::{LinkError, PeerError};
-use super::frame::{FrameKind, OutFrame};
-use super::heartbeat::{Heartbeat, HeartbeatAnswer};
-use super::hello::{Lane, PeerInfo};
 use super::outbound::Outbound;
 use super::shared::{Pulse, Shared, Trouble};
 
@@ -277,7 +277,7 @@ impl Link {
         let reading = async {
             loop {
                 let answered = frames.next(&mut read, heard).await.and_then(|frame| {
-                    shared.traffic.answered(frame.len());
+                    shared.traffic.answered(frame.size());
                     connection.time(frame.correlation, shared, pulse);
                     connection.calls.end(frame)
                 });

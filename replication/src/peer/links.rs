@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use ottla_leaders::pace::Pace;
 use ottla_protocol::model::NodeId;
+use ottla_wire::hello::Lane;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::hello::Lane;
 use super::link::Link;
 use super::network::BulkPace;
 use super::shared::Shared;

@@ -25,16 +25,16 @@ use parking_lot::Mutex;
 
 use super::appends::{Appends, payload_bytes};
 use super::calls::Waiting;
-use super::error::PeerError;
-use super::frame::{FrameKind, OutFrame};
 use super::groups::SnapshotSource;
-use super::hello::{BY_KEY, Lane};
 use super::link::{Connection, answer};
 use super::links::Links;
 use super::raft_codec::{self as codec, AppendPart};
-use super::wire::{CodecError, WireReader, WireWrite};
 use crate::leadership::Claim;
 use crate::raft::{GroupId, ReplicaId, TypeConfig, Vote};
+use ottla_wire::error::PeerError;
+use ottla_wire::frame::{FrameKind, OutFrame};
+use ottla_wire::hello::{BY_KEY, Lane};
+use ottla_wire::primitives::{CodecError, WireReader, WireWrite};
 
 /// Makes the clients of one group. `S` is the snapshot that the group sends.
 pub struct GroupNetwork<S> {

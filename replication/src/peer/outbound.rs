@@ -11,11 +11,11 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use ottla_wire::frame::OutFrame;
 use parking_lot::Mutex;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use super::frame::OutFrame;
 use super::traffic::Counts;
 
 /// What is taken out of the queue for one round of writing, so that an urgent frame waits for no more.
@@ -109,7 +109,7 @@ impl Outbound {
             let urgent = queue.urgent.pop_front();
             let Some(queued) = urgent.or_else(|| queue.others.pop_front()) else { break };
             frames += 1;
-            bytes += queued.frame.len();
+            bytes += queued.frame.size();
             room.extend(queued.room);
             pieces.extend(queued.frame.into_pieces(*sequence));
             *sequence = sequence.wrapping_add(1);
@@ -176,8 +176,8 @@ fn advance(pieces: &mut VecDeque<Bytes>, mut written: usize) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::frame::{FrameKind, FrameReader};
     use super::*;
+    use ottla_wire::frame::{FrameKind, FrameReader};
 
     fn frame(correlation: u64, payload: &[u8]) -> OutFrame {
         let payload = vec![Bytes::copy_from_slice(payload)];
@@ -190,7 +190,7 @@ mod tests {
         let out = Outbound::new(1_000_000);
         for correlation in 1..=200 {
             let frame = frame(correlation, &[correlation as u8; 100]);
-            let room = out.room(frame.len()).await.unwrap();
+            let room = out.room(frame.size()).await.unwrap();
             out.push(frame, room);
         }
         out.push_urgent(frame(999, b""));
@@ -215,7 +215,7 @@ mod tests {
     async fn a_full_queue_makes_wait_until_something_was_written() {
         let out = Outbound::new(500);
         let large = frame(1, &[0; 10_000]);
-        let room = out.room(large.len()).await.unwrap();
+        let room = out.room(large.size()).await.unwrap();
         out.push(large, room);
         let mut sink = tokio::io::sink();
         let taken = {

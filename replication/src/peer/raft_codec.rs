@@ -19,8 +19,8 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use ottla_protocol::model::Offset;
+use ottla_wire::primitives::{CodecError, WireReader, WireWrite, put_option};
 
-use super::wire::{CodecError, REPLICA_BYTES_MIN, WireReader, WireWrite, put_option};
 use crate::partition::remote::RemoteMark;
 use crate::raft::{
     Batch, Committed, Entry, LogId, Membership, Payload, ReplicaId, TypeConfig, Vote,
@@ -32,7 +32,19 @@ pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 /// Entries in one append at most; a sender splits longer ones.
 pub(crate) const APPEND_ENTRIES_MAX: usize = 1_024;
 
+/// The least bytes of a [`ReplicaId`].
+const REPLICA_BYTES_MIN: usize = 17;
+
 type Decoded<T> = Result<T, CodecError>;
+
+fn put_replica(out: &mut Vec<u8>, replica: &ReplicaId) {
+    out.put_node(replica.node);
+    out.put_uuid(replica.directory);
+}
+
+fn replica(read: &mut WireReader) -> Decoded<ReplicaId> {
+    Ok(ReplicaId { node: read.node()?, directory: read.uuid()? })
+}
 
 const BLANK: u8 = 0;
 const MEMBERSHIP: u8 = 1;
@@ -57,13 +69,13 @@ pub(crate) enum EncodeError {
 
 pub(crate) fn put_vote(out: &mut Vec<u8>, vote: &Vote) {
     out.put_varint(vote.leader_id.term);
-    out.put_replica(&vote.leader_id.voted_for);
+    put_replica(out, &vote.leader_id.voted_for);
     out.put_flag(vote.committed);
 }
 
 pub(crate) fn vote(read: &mut WireReader) -> Decoded<Vote> {
     let term = read.varint("a term")?;
-    let voted_for = read.replica()?;
+    let voted_for = replica(read)?;
     let committed = read.flag("a vote")?;
     Ok(Vote { leader_id: leader_id_std::LeaderId { term, voted_for }, committed })
 }
@@ -92,21 +104,21 @@ pub(crate) fn put_membership(out: &mut Vec<u8>, membership: &Membership) {
     for config in configs {
         out.put_len(config.len());
         for replica in config {
-            out.put_replica(replica);
+            put_replica(out, replica);
         }
     }
     out.put_len(membership.nodes().count());
     for (replica, EmptyNode {}) in membership.nodes() {
-        out.put_replica(replica);
+        put_replica(out, replica);
     }
 }
 
 pub(crate) fn membership(read: &mut WireReader) -> Decoded<Membership> {
     let configs = read.list("configurations", 1, |read| {
-        let voters = read.list("voters", REPLICA_BYTES_MIN, WireReader::replica)?;
+        let voters = read.list("voters", REPLICA_BYTES_MIN, replica)?;
         Ok(voters.into_iter().collect::<BTreeSet<ReplicaId>>())
     })?;
-    let nodes = read.list("replicas", REPLICA_BYTES_MIN, WireReader::replica)?;
+    let nodes = read.list("replicas", REPLICA_BYTES_MIN, replica)?;
     let nodes: BTreeMap<_, _> = nodes.into_iter().map(|id| (id, EmptyNode {})).collect();
     Membership::new(configs, nodes).map_err(|error| CodecError::Membership(error.to_string()))
 }
@@ -370,13 +382,13 @@ pub(crate) fn vote_answer(read: &mut WireReader) -> Decoded<VoteResponse<TypeCon
 
 pub(crate) fn put_transfer(out: &mut Vec<u8>, request: &TransferLeaderRequest<TypeConfig>) {
     put_vote(out, request.from_leader());
-    out.put_replica(request.to_node_id());
+    put_replica(out, request.to_node_id());
     put_log_id_option(out, request.last_log_id());
 }
 
 pub(crate) fn transfer(read: &mut WireReader) -> Decoded<TransferLeaderRequest<TypeConfig>> {
     let from = vote(read)?;
-    let to = read.replica()?;
+    let to = replica(read)?;
     Ok(TransferLeaderRequest::new(from, to, log_id_option(read)?))
 }
 

@@ -19,21 +19,21 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use ottla_protocol::model::{NodeId, Uuid};
+use ottla_wire::error::{Fault, LinkError, Refusal};
+use ottla_wire::frame::{Frame, FrameKind, FrameReader, OutFrame};
+use ottla_wire::heartbeat::{Heartbeat, HeartbeatAnswer};
+use ottla_wire::hello::{BY_KEY, HELLO_BYTES_MAX, Hello, Lane, PeerInfo, put_info};
+use ottla_wire::primitives::{CodecError, WireReader, WireWrite};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use super::connect::FIRST_SEQUENCE;
 use super::control::ControlKind;
 use super::dial::PeerStream;
-use super::error::{Fault, LinkError, Refusal};
-use super::frame::{Frame, FrameKind, FrameReader, OutFrame};
 use super::groups::{GroupRpc, Groups, IncomingSnapshot, SnapshotSink};
-use super::heartbeat::{Heartbeat, HeartbeatAnswer};
-use super::hello::{BY_KEY, HELLO_BYTES_MAX, Hello, Lane, PeerInfo, put_info};
 use super::outbound::{Outbound, write_all};
 use super::raft_codec as codec;
 use super::shared::{PeerProblem, Pulse, Shared, Trouble};
-use super::wire::{CodecError, WireReader, WireWrite};
 use crate::raft::GroupId;
 
 /// The head of an answer.
@@ -316,7 +316,7 @@ impl Visit {
     }
 
     async fn on_frame(&mut self, out: &Outbound, frame: Frame) -> Result<(), LinkError> {
-        let (correlation, bytes) = (frame.correlation, frame.len());
+        let (correlation, bytes) = (frame.correlation, frame.size());
         let allowed = !self.probe || frame.kind == FrameKind::Control;
         let running = match frame.kind {
             _ if !allowed => return Err(LinkError::OutOfPlace),

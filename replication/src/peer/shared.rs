@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use ottla_leaders::throttle::Throttle;
 use ottla_protocol::model::{MonoTime, NodeId, Timestamp, Uuid};
+use ottla_wire::error::{LinkError, Refusal};
+use ottla_wire::hello::PeerInfo;
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -18,9 +20,7 @@ use tokio::time::Instant;
 
 use super::control::ControlService;
 use super::dial::{AddressBook, Dial};
-use super::error::{LinkError, Refusal};
 use super::groups::Groups;
-use super::hello::PeerInfo;
 use super::settings::PeerSettings;
 use super::traffic::Counts;
 use crate::leadership::{Announcement, LeadershipTable};

@@ -22,6 +22,7 @@ const SHARE: &str = "ottla-share";
 const REMOTE: &str = "ottla-remote";
 const LEADERS: &str = "ottla-leaders";
 const TURNS: &str = "ottla-turns";
+const WIRE: &str = "ottla-wire";
 const REPLICATION: &str = "ottla-replication";
 const SECURITY: &str = "ottla-security";
 const PLATFORM: &str = "ottla-platform";
@@ -56,7 +57,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     (SHARE, &[PROTOCOL, COORDINATOR]),
     (LEADERS, &[PROTOCOL]),
     (TURNS, &[STORAGE]),
-    (REPLICATION, &[PROTOCOL, CONFIG, STORAGE, LEADERS, TURNS]),
+    (WIRE, &[PROTOCOL, LEADERS]),
+    (REPLICATION, &[PROTOCOL, CONFIG, STORAGE, LEADERS, TURNS, WIRE]),
     (PLATFORM, &[PROTOCOL, CONFIG, STORAGE, COORDINATOR, REPLICATION]),
     (NET, &[PROTOCOL, CONFIG, SECURITY, STORAGE, REPLICATION, PLATFORM]),
     (OBJECTS, &[PROTOCOL, CONFIG, GATE, PLATFORM]),

@@ -7,11 +7,11 @@ use openraft::RaftNetworkV2;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use ottla_protocol::model::NodeId;
+use ottla_wire::hello::Lane;
 use tokio::time::Instant;
 
 use super::appends::client;
 use super::nodes::*;
-use crate::peer::hello::Lane;
 use crate::peer::{PeerSettings, SnapshotMeta};
 use crate::raft::SNAPSHOT_STEP_MAX;
 

@@ -9,8 +9,8 @@
 use bytes::Bytes;
 use ottla_protocol::model::{NodeId, Timestamp, Uuid};
 
-use super::error::Refusal;
-use super::wire::{CodecError, WireReader, WireWrite, put_option};
+use crate::error::Refusal;
+use crate::primitives::{CodecError, WireReader, WireWrite, put_option};
 
 /// The first bytes of a connection between brokers. As a Kafka frame they would announce 1.3 GB.
 pub const MAGIC: [u8; 8] = *b"OTTLAPR1";
@@ -19,11 +19,11 @@ pub const MAGIC: [u8; 8] = *b"OTTLAPR1";
 pub const VERSION: u16 = 2;
 
 /// Hello frames are no longer than this; nothing is known of the sender yet.
-pub(crate) const HELLO_BYTES_MAX: usize = 256 * 1024;
+pub const HELLO_BYTES_MAX: usize = 256 * 1024;
 
 /// What a connection is for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Lane {
+pub enum Lane {
     /// Appends, votes, heartbeats, control calls.
     Requests,
     /// Snapshots and segments, which are large and may wait.
@@ -33,7 +33,7 @@ pub(crate) enum Lane {
 }
 
 /// In the place of a directory: the replica goes by an id of its own, which follows.
-pub(crate) const BY_KEY: u8 = u8::MAX;
+pub const BY_KEY: u8 = u8::MAX;
 
 /// What a broker says about itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -52,7 +52,7 @@ pub struct PeerInfo {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Hello {
+pub struct Hello {
     pub version: u16,
     pub lane: Lane,
     /// The node that is expected at the address, if it is known.
@@ -61,7 +61,8 @@ pub(crate) struct Hello {
 }
 
 impl Hello {
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+    /// Appends its form on the wire.
+    pub fn put(&self, out: &mut Vec<u8>) {
         out.put_varint(u64::from(self.version));
         out.push(match self.lane {
             Lane::Requests => 0,
@@ -72,7 +73,8 @@ impl Hello {
         put_info(out, &self.from);
     }
 
-    pub(crate) fn read(head: Bytes) -> Result<Self, CodecError> {
+    /// What [`Self::put`] wrote.
+    pub fn read(head: Bytes) -> Result<Self, CodecError> {
         let mut read = WireReader::new(head);
         let version = u16::try_from(read.varint("a version")?)
             .map_err(|_| CodecError::Overflow("a version"))?;
@@ -92,7 +94,7 @@ impl Hello {
     ///
     /// # Errors
     /// Why it does not.
-    pub(crate) fn check(&self, me: &PeerInfo) -> Result<(), Refusal> {
+    pub fn check(&self, me: &PeerInfo) -> Result<(), Refusal> {
         if self.version < VERSION {
             return Err(Refusal::Version { ours: VERSION, theirs: self.version });
         }
@@ -111,7 +113,7 @@ impl Hello {
 ///
 /// # Errors
 /// Why it does not.
-pub(crate) fn check_answer(
+pub fn check_answer(
     me: &PeerInfo,
     expected: Option<NodeId>,
     them: &PeerInfo,
@@ -134,7 +136,8 @@ fn check_cluster(me: &PeerInfo, them: &PeerInfo) -> Result<(), Refusal> {
     }
 }
 
-pub(crate) fn put_info(out: &mut Vec<u8>, info: &PeerInfo) {
+/// Appends what a broker says of itself.
+pub fn put_info(out: &mut Vec<u8>, info: &PeerInfo) {
     out.put_node(info.node);
     put_option(out, info.cluster.as_ref(), |out, id| out.put_bytes(id.as_bytes()));
     out.put_len(info.directories.len());
@@ -146,7 +149,8 @@ pub(crate) fn put_info(out: &mut Vec<u8>, info: &PeerInfo) {
     out.put_bytes(&info.card);
 }
 
-pub(crate) fn read_info(read: &mut WireReader) -> Result<PeerInfo, CodecError> {
+/// What [`put_info`] wrote.
+pub fn read_info(read: &mut WireReader) -> Result<PeerInfo, CodecError> {
     Ok(PeerInfo {
         node: read.node()?,
         cluster: read.option("a cluster id", |read| read.text("a cluster id"))?,

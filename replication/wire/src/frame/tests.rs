@@ -31,7 +31,7 @@ proptest! {
         let mut wire = Vec::new();
         for (sequence, (correlation, head, payload)) in frames.iter().enumerate() {
             let frame = sample(*correlation, head, payload);
-            let len = frame.len();
+            let len = frame.size();
             let bytes = bytes_of(frame, sequence as u32);
             prop_assert_eq!(bytes.len(), len);
             wire.extend(bytes);

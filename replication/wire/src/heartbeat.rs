@@ -3,15 +3,15 @@
 //! Owns: the form of a heartbeat and of its answer. Never: when one is sent, or what follows.
 
 use bytes::Bytes;
+use ottla_leaders::leadership::{Announcement, Announcements};
 use ottla_protocol::model::Timestamp;
 
-use super::wire::{CodecError, GROUP_BYTES_MIN, WireReader, WireWrite, put_option};
-use crate::leadership::{Announcement, Announcements};
+use crate::primitives::{CodecError, GROUP_BYTES_MIN, WireReader, WireWrite, put_option};
 
 /// "I am here, this is what I lead and how many groups run": one for each pair of brokers, whatever the
 /// number of groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Heartbeat {
+pub struct Heartbeat {
     pub wall: Timestamp,
     pub news: Announcements,
     /// [`super::groups::Groups::begun`] of the sender.
@@ -20,14 +20,15 @@ pub(crate) struct Heartbeat {
 
 /// "I have heard you."
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct HeartbeatAnswer {
+pub struct HeartbeatAnswer {
     pub wall: Timestamp,
     /// [`Announcements::upto`] of the heartbeat.
     pub upto: u64,
 }
 
 impl Heartbeat {
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+    /// Appends its form on the wire.
+    pub fn put(&self, out: &mut Vec<u8>) {
         out.put_signed(self.wall.get());
         out.put_varint(self.news.upto);
         out.put_len(self.news.changes.len());
@@ -44,7 +45,8 @@ impl Heartbeat {
         out.put_varint(self.begun);
     }
 
-    pub(crate) fn read(head: Bytes) -> Result<Self, CodecError> {
+    /// What [`Self::put`] wrote.
+    pub fn read(head: Bytes) -> Result<Self, CodecError> {
         let mut read = WireReader::new(head);
         let wall = Timestamp(read.signed("a clock")?);
         let upto = read.varint("a number")?;
@@ -61,12 +63,14 @@ impl Heartbeat {
 }
 
 impl HeartbeatAnswer {
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+    /// Appends its form on the wire.
+    pub fn put(&self, out: &mut Vec<u8>) {
         out.put_signed(self.wall.get());
         out.put_varint(self.upto);
     }
 
-    pub(crate) fn read(head: Bytes) -> Result<Self, CodecError> {
+    /// What [`Self::put`] wrote.
+    pub fn read(head: Bytes) -> Result<Self, CodecError> {
         let mut read = WireReader::new(head);
         let wall = Timestamp(read.signed("a clock")?);
         Ok(Self { wall, upto: read.varint("a number")? })
@@ -78,7 +82,7 @@ mod tests {
     use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Uuid};
 
     use super::*;
-    use crate::raft::GroupId;
+    use ottla_leaders::GroupId;
 
     #[test]
     fn a_heartbeat_comes_back_and_a_cut_one_is_refused() {

@@ -18,14 +18,14 @@
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::error::LinkError;
-use super::wire::CodecError;
+use crate::error::LinkError;
+use crate::primitives::CodecError;
 
 const PREFIX: usize = 4;
 /// Sequence, crc, correlation, kind, head bytes.
 const FIXED: usize = 4 + 4 + 8 + 1 + 4;
 /// All that precedes the head.
-pub(crate) const FRAME_HEAD: usize = PREFIX + FIXED;
+pub const FRAME_HEAD: usize = PREFIX + FIXED;
 const CRC_FROM: usize = PREFIX + 8;
 
 /// What is read at least at once.
@@ -36,7 +36,7 @@ const TRUSTED_LEN: usize = 1024 * 1024;
 /// What a frame is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub(crate) enum FrameKind {
+pub enum FrameKind {
     Hello = 1,
     Welcome = 2,
     Refused = 3,
@@ -85,7 +85,7 @@ impl FrameKind {
 
 /// A frame that came.
 #[derive(Debug)]
-pub(crate) struct Frame {
+pub struct Frame {
     pub correlation: u64,
     pub kind: FrameKind,
     pub head: Bytes,
@@ -93,14 +93,15 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    pub(crate) fn len(&self) -> usize {
+    /// Its bytes on the wire.
+    pub fn size(&self) -> usize {
         FRAME_HEAD + self.head.len() + self.payload.len()
     }
 }
 
 /// A frame to be sent. The sequence is filled in when it is written.
 #[derive(Debug)]
-pub(crate) struct OutFrame {
+pub struct OutFrame {
     head: Vec<u8>,
     pub payload: Vec<Bytes>,
     len: usize,
@@ -108,19 +109,14 @@ pub(crate) struct OutFrame {
 
 impl OutFrame {
     /// A buffer for the head, with room for what precedes it.
-    pub(crate) fn buffer() -> Vec<u8> {
+    pub fn buffer() -> Vec<u8> {
         let mut head = Vec::with_capacity(128);
         head.resize(FRAME_HEAD, 0);
         head
     }
 
     /// `head` must have begun as [`Self::buffer`].
-    pub(crate) fn new(
-        kind: FrameKind,
-        correlation: u64,
-        mut head: Vec<u8>,
-        payload: Vec<Bytes>,
-    ) -> Self {
+    pub fn new(kind: FrameKind, correlation: u64, mut head: Vec<u8>, payload: Vec<Bytes>) -> Self {
         let len = head.len() + payload.iter().map(Bytes::len).sum::<usize>();
         let head_bytes = head.len() - FRAME_HEAD;
         put_u32(&mut head, 0, len - PREFIX);
@@ -136,12 +132,13 @@ impl OutFrame {
         Self { head, payload, len }
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// Its bytes on the wire.
+    pub fn size(&self) -> usize {
         self.len
     }
 
     /// The pieces to write, in order.
-    pub(crate) fn into_pieces(mut self, sequence: u32) -> impl Iterator<Item = Bytes> {
+    pub fn into_pieces(mut self, sequence: u32) -> impl Iterator<Item = Bytes> {
         put_u32(&mut self.head, PREFIX, sequence as usize);
         std::iter::once(Bytes::from(self.head))
             .chain(self.payload)
@@ -163,19 +160,19 @@ fn put_u32(head: &mut [u8], at: usize, value: usize) {
 
 /// Cuts frames out of a stream.
 #[derive(Debug)]
-pub(crate) struct FrameReader {
+pub struct FrameReader {
     buffer: BytesMut,
     frame_bytes_max: usize,
     sequence: u32,
 }
 
 impl FrameReader {
-    pub(crate) fn new(frame_bytes_max: usize) -> Self {
+    pub fn new(frame_bytes_max: usize) -> Self {
         Self { buffer: BytesMut::new(), frame_bytes_max, sequence: 0 }
     }
 
     /// Once the peer is known, its frames may be longer.
-    pub(crate) fn set_frame_bytes_max(&mut self, max: usize) {
+    pub fn set_frame_bytes_max(&mut self, max: usize) {
         self.frame_bytes_max = max;
     }
 
@@ -183,7 +180,7 @@ impl FrameReader {
     ///
     /// # Errors
     /// The bytes are no frame, or not the one that is due: the connection is of no more use.
-    pub(crate) fn cut(&mut self) -> Result<Option<Frame>, LinkError> {
+    pub fn cut(&mut self) -> Result<Option<Frame>, LinkError> {
         let Some(len) = self.announced()? else { return Ok(None) };
         if self.buffer.len() < PREFIX + len {
             return Ok(None);
@@ -219,7 +216,7 @@ impl FrameReader {
     ///
     /// # Errors
     /// As [`Self::cut`], and when the stream ends or breaks.
-    pub(crate) async fn next<R: AsyncRead + Unpin>(
+    pub async fn next<R: AsyncRead + Unpin>(
         &mut self,
         stream: &mut R,
         heard: impl Fn(),

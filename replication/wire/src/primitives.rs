@@ -6,9 +6,8 @@
 //! cannot hold. Slices are taken by reference, not copied.
 
 use bytes::{Buf, Bytes};
+use ottla_leaders::GroupId;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
-
-use crate::raft::{GroupId, ReplicaId};
 
 /// Why bytes of a peer mean nothing, or a message cannot be encoded.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -36,37 +35,38 @@ pub enum CodecError {
 
 type Decoded<T> = Result<T, CodecError>;
 
-/// Reads a message from its front.
+/// Reads a message from its front: each method what [`WireWrite`] has put under its name. `what` names the
+/// field in the error.
 #[derive(Debug)]
-pub(crate) struct WireReader {
+pub struct WireReader {
     bytes: Bytes,
 }
 
 impl WireReader {
-    pub(crate) const fn new(bytes: Bytes) -> Self {
+    pub const fn new(bytes: Bytes) -> Self {
         Self { bytes }
     }
 
-    pub(crate) fn left(&self) -> usize {
+    pub fn left(&self) -> usize {
         self.bytes.len()
     }
 
     /// # Errors
     /// Bytes follow what was read.
-    pub(crate) fn finish(self) -> Decoded<()> {
+    pub fn finish(self) -> Decoded<()> {
         if self.bytes.is_empty() { Ok(()) } else { Err(CodecError::Trailing(self.bytes.len())) }
     }
 
     /// Everything that is left.
-    pub(crate) fn rest(self) -> Bytes {
+    pub fn rest(self) -> Bytes {
         self.bytes
     }
 
-    pub(crate) fn u8(&mut self, what: &'static str) -> Decoded<u8> {
+    pub fn u8(&mut self, what: &'static str) -> Decoded<u8> {
         self.bytes.try_get_u8().map_err(|_| CodecError::Short(what))
     }
 
-    pub(crate) fn varint(&mut self, what: &'static str) -> Decoded<u64> {
+    pub fn varint(&mut self, what: &'static str) -> Decoded<u64> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
             let byte = self.u8(what)?;
@@ -82,21 +82,21 @@ impl WireReader {
         Err(CodecError::Overflow(what))
     }
 
-    pub(crate) fn signed(&mut self, what: &'static str) -> Decoded<i64> {
+    pub fn signed(&mut self, what: &'static str) -> Decoded<i64> {
         let raw = self.varint(what)?;
         Ok((raw >> 1).cast_signed() ^ -((raw & 1).cast_signed()))
     }
 
-    pub(crate) fn u32(&mut self, what: &'static str) -> Decoded<u32> {
+    pub fn u32(&mut self, what: &'static str) -> Decoded<u32> {
         u32::try_from(self.varint(what)?).map_err(|_| CodecError::Overflow(what))
     }
 
-    pub(crate) fn i32(&mut self, what: &'static str) -> Decoded<i32> {
+    pub fn i32(&mut self, what: &'static str) -> Decoded<i32> {
         i32::try_from(self.signed(what)?).map_err(|_| CodecError::Overflow(what))
     }
 
     /// How many items follow, each of which takes `item_bytes_min` at least.
-    pub(crate) fn count(&mut self, what: &'static str, item_bytes_min: usize) -> Decoded<usize> {
+    pub fn count(&mut self, what: &'static str, item_bytes_min: usize) -> Decoded<usize> {
         let count = self.varint(what)?;
         let most = self.left() / item_bytes_min.max(1);
         usize::try_from(count)
@@ -105,7 +105,7 @@ impl WireReader {
             .ok_or(CodecError::Count { what, count })
     }
 
-    pub(crate) fn flag(&mut self, what: &'static str) -> Decoded<bool> {
+    pub fn flag(&mut self, what: &'static str) -> Decoded<bool> {
         match self.u8(what)? {
             0 => Ok(false),
             1 => Ok(true),
@@ -113,29 +113,29 @@ impl WireReader {
         }
     }
 
-    pub(crate) fn take(&mut self, len: usize, what: &'static str) -> Decoded<Bytes> {
+    pub fn take(&mut self, len: usize, what: &'static str) -> Decoded<Bytes> {
         if len > self.left() {
             return Err(CodecError::Short(what));
         }
         Ok(self.bytes.split_to(len))
     }
 
-    pub(crate) fn bytes(&mut self, what: &'static str) -> Decoded<Bytes> {
+    pub fn bytes(&mut self, what: &'static str) -> Decoded<Bytes> {
         let len = self.count(what, 1)?;
         self.take(len, what)
     }
 
-    pub(crate) fn text(&mut self, what: &'static str) -> Decoded<String> {
+    pub fn text(&mut self, what: &'static str) -> Decoded<String> {
         let bytes = self.bytes(what)?;
         std::str::from_utf8(&bytes).map(str::to_owned).map_err(|_| CodecError::Text(what))
     }
 
-    pub(crate) fn uuid(&mut self) -> Decoded<Uuid> {
+    pub fn uuid(&mut self) -> Decoded<Uuid> {
         let bytes = self.take(16, "an id")?;
         bytes.first_chunk::<16>().map(|id| Uuid::from_bytes(*id)).ok_or(CodecError::Short("an id"))
     }
 
-    pub(crate) fn option<T>(
+    pub fn option<T>(
         &mut self,
         what: &'static str,
         read: impl FnOnce(&mut Self) -> Decoded<T>,
@@ -143,7 +143,7 @@ impl WireReader {
         if self.flag(what)? { read(self).map(Some) } else { Ok(None) }
     }
 
-    pub(crate) fn list<T>(
+    pub fn list<T>(
         &mut self,
         what: &'static str,
         item_bytes_min: usize,
@@ -153,37 +153,30 @@ impl WireReader {
         (0..count).map(|_| read(self)).collect()
     }
 
-    pub(crate) fn node(&mut self) -> Decoded<NodeId> {
+    pub fn node(&mut self) -> Decoded<NodeId> {
         self.i32("a node id").map(NodeId)
     }
 
-    pub(crate) fn epoch(&mut self) -> Decoded<LeaderEpoch> {
+    pub fn epoch(&mut self) -> Decoded<LeaderEpoch> {
         self.i32("a leader epoch").map(LeaderEpoch)
     }
 
-    pub(crate) fn offset(&mut self) -> Decoded<Offset> {
+    pub fn offset(&mut self) -> Decoded<Offset> {
         self.signed("an offset").map(Offset)
     }
 
-    pub(crate) fn group(&mut self) -> Decoded<GroupId> {
+    pub fn group(&mut self) -> Decoded<GroupId> {
         let topic = self.uuid()?;
         let partition = PartitionId(self.i32("a partition")?);
         Ok(GroupId { topic, partition })
     }
-
-    pub(crate) fn replica(&mut self) -> Decoded<ReplicaId> {
-        let node = self.node()?;
-        Ok(ReplicaId { node, directory: self.uuid()? })
-    }
 }
 
-/// The least bytes of a [`ReplicaId`].
-pub(crate) const REPLICA_BYTES_MIN: usize = 17;
 /// The least bytes of a [`GroupId`].
-pub(crate) const GROUP_BYTES_MIN: usize = 17;
+pub const GROUP_BYTES_MIN: usize = 17;
 
 /// Writes a message at the end of a buffer.
-pub(crate) trait WireWrite {
+pub trait WireWrite {
     fn put_varint(&mut self, value: u64);
     fn put_raw(&mut self, bytes: &[u8]);
 
@@ -224,11 +217,6 @@ pub(crate) trait WireWrite {
         self.put_uuid(group.topic);
         self.put_signed(i64::from(group.partition.get()));
     }
-
-    fn put_replica(&mut self, replica: &ReplicaId) {
-        self.put_node(replica.node);
-        self.put_uuid(replica.directory);
-    }
 }
 
 impl WireWrite for Vec<u8> {
@@ -246,11 +234,7 @@ impl WireWrite for Vec<u8> {
 }
 
 /// Writes `value` behind a flag that says whether it is there.
-pub(crate) fn put_option<T>(
-    out: &mut Vec<u8>,
-    value: Option<&T>,
-    put: impl FnOnce(&mut Vec<u8>, &T),
-) {
+pub fn put_option<T>(out: &mut Vec<u8>, value: Option<&T>, put: impl FnOnce(&mut Vec<u8>, &T)) {
     out.put_flag(value.is_some());
     if let Some(value) = value {
         put(out, value);

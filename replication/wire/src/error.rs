@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ottla_protocol::model::NodeId;
 
-use super::wire::{CodecError, WireReader, WireWrite};
+use crate::primitives::{CodecError, WireReader, WireWrite};
 
 /// Why a call has no answer.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -129,7 +129,8 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
 }
 
 impl Fault {
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+    /// Appends its form on the wire.
+    pub fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::NoSuchGroup => out.push(0),
             Self::OtherDirectory => out.push(1),
@@ -153,7 +154,8 @@ impl Fault {
         }
     }
 
-    pub(crate) fn read(read: &mut WireReader) -> Result<Self, CodecError> {
+    /// What [`Self::put`] wrote.
+    pub fn read(read: &mut WireReader) -> Result<Self, CodecError> {
         Ok(match read.u8("a fault")? {
             0 => Self::NoSuchGroup,
             1 => Self::OtherDirectory,
@@ -171,7 +173,8 @@ impl Fault {
 }
 
 impl Refusal {
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+    /// Appends its form on the wire.
+    pub fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Version { ours, theirs } => {
                 out.push(0);
@@ -197,7 +200,8 @@ impl Refusal {
         }
     }
 
-    pub(crate) fn read(read: &mut WireReader) -> Result<Self, CodecError> {
+    /// What [`Self::put`] wrote.
+    pub fn read(read: &mut WireReader) -> Result<Self, CodecError> {
         let version = |read: &mut WireReader| {
             u16::try_from(read.varint("a version")?).map_err(|_| CodecError::Overflow("a version"))
         };
