@@ -77,6 +77,8 @@ pub struct NodeConfig {
     /// Whether leadership is moved away before a broker stops.
     pub controlled_shutdown: bool,
     pub replica_selector: ReplicaSelector,
+    /// How long small appends may gather for a follower that no commit needs.
+    pub replica_gather: Duration,
 }
 
 /// Which replica consumers are sent to (KIP-392).
@@ -311,6 +313,7 @@ impl NodeConfig {
             session_timeout: typed.millis("broker.session.timeout.ms")?,
             heartbeat_interval: typed.millis("broker.heartbeat.interval.ms")?,
             replica_lag_max: typed.millis("replica.lag.time.max.ms")?,
+            replica_gather: typed.millis("ottla.replica.gather.ms")?,
             leader_rebalance: typed
                 .boolean("auto.leader.rebalance.enable")?
                 .then(|| typed.long("leader.imbalance.check.interval.seconds"))

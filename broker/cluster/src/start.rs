@@ -286,7 +286,8 @@ impl Base {
 
 /// Who reads from followers wants to hear at once of what is committed.
 fn peer_settings(config: &BrokerConfig) -> PeerSettings {
-    let mut settings = PeerSettings::default();
+    let gather_for = config.node.replica_gather;
+    let mut settings = PeerSettings { gather_for, ..PeerSettings::default() };
     if config.node.replica_selector == ReplicaSelector::RackAware {
         settings.commit_news_after = Duration::ZERO;
     }

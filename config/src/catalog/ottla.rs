@@ -71,6 +71,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
          `az://CONTAINER?account=NAME` or `file:///DIR`. Keys come from the environment, as the clouds' \
          own tools read them.",
     ),
+    broker("ottla.replica.gather.ms", Int).default("20").between(0, 1_000).used(
+        "How long a leader may gather small appends for a follower beyond the majority, which then syncs \
+         once for all of them; a tenth of it where the majority is late. 0 sends each to all at once.",
+    ),
     topic("ottla.durability", String)
         .default("fsync")
         .one_of(DURABILITY)

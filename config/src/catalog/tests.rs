@@ -60,7 +60,7 @@ fn names_are_kafkas_and_ours() {
             .collect();
         assert_eq!(here, kafka, "{scope:?}");
     }
-    assert_eq!(keys(Scope::Broker).count(), 381 + 14);
+    assert_eq!(keys(Scope::Broker).count(), 381 + 15);
     assert_eq!(keys(Scope::Topic).count(), 38 + 1);
 }
 

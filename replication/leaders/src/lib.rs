@@ -7,6 +7,7 @@ pub mod driver;
 pub mod leadership;
 pub mod liveness;
 pub mod pace;
+pub mod spare;
 pub mod throttle;
 
 use std::fmt;

@@ -10,6 +10,9 @@
 //! behind one that is unanswered: it would wait for the follower's next sync in any case, and all that comes
 //! meanwhile goes in one.
 //!
+//! **A spare follower** ([`Spare`]) gets small appends many at once. Requests that wait are joined: openraft
+//! takes one answer for all that it covers.
+//!
 //! **News of a commit.** openraft has a request without entries for each commit that no request has taken
 //! along: under a sparse load that is a second round trip for each record, to each follower. Here such news
 //! waits for the next entries, at most for `commit_news_after`. openraft takes the answer to the next request
@@ -24,6 +27,10 @@ use std::task::Poll;
 
 use futures_util::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError};
+use ottla_leaders::spare::{Offer, Spare};
+use ottla_protocol::model::MonoTime;
+use ottla_wire::error::PeerError;
+use ottla_wire::primitives::WireReader;
 use tokio::time::Sleep;
 
 use super::calls::{Answer, Waiting};
@@ -31,13 +38,12 @@ use super::groups::SnapshotSource;
 use super::network::{AppendResult, ReplicaClient, RpcError, rpc_error};
 use super::raft_codec::{self as codec, APPEND_ENTRIES_MAX, AppendPart};
 use crate::raft::{Batch, Entry, LogId, Payload, TypeConfig};
-use ottla_wire::error::PeerError;
-use ottla_wire::primitives::WireReader;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
 /// To send, check and write so many bytes takes about as long as an append without any does.
 const SMALL_BYTES: usize = 64 << 10;
+const SMALL_ENTRIES: usize = 128;
 
 /// Where the entries of a request are cut, so that no frame is too large.
 fn parts(request: &Request, bytes_max: usize) -> impl Iterator<Item = AppendPart<'_>> {
@@ -80,6 +86,26 @@ fn last_of(part: &AppendPart<'_>) -> Option<LogId> {
     last.or(part.prev)
 }
 
+/// Whether `next` begins where `before` ends, and is of the same leader.
+fn goes_on(before: &Request, next: &Request) -> bool {
+    let whole = AppendPart { request: before, prev: before.prev_log_id, entries: &before.entries };
+    before.vote == next.vote && last_of(&whole) == next.prev_log_id
+}
+
+/// Records alone, and few.
+fn is_small(entries: &[Entry]) -> bool {
+    entries.iter().all(|entry| matches!(entry.payload, Payload::Batch(Batch::Stored { .. })))
+        && entries.len() < SMALL_ENTRIES
+        && (1..SMALL_BYTES).contains(&entries.iter().map(payload_bytes).sum())
+}
+
+/// A request that waits for company, and until when.
+struct Held {
+    request: Request,
+    until: MonoTime,
+    due: Pin<Box<Sleep>>,
+}
+
 /// A part that was sent.
 struct Sent {
     prev: Option<LogId>,
@@ -88,6 +114,8 @@ struct Sent {
     waiting: Waiting,
     /// Nothing is sent behind it before its answer.
     is_waited_for: bool,
+    /// When it went, if it is small and has waited for nothing.
+    raced_at: Option<MonoTime>,
 }
 
 /// A stream of appends to one replica.
@@ -100,8 +128,9 @@ pub(super) struct Appends<'s, S, I> {
     sent_bytes: usize,
     /// The last entry that was sent.
     covered: Option<LogId>,
-    /// A commit that the follower has not heard of, and until when that may stay so.
-    news: Option<(Request, Pin<Box<Sleep>>)>,
+    /// A commit that the follower has not heard of, or entries that it is not needed for.
+    held: Option<Held>,
+    spare: Spare,
     /// What sending came to; told after the answers to what was sent before.
     failed: Option<RpcError>,
 }
@@ -110,7 +139,7 @@ pub(super) struct Appends<'s, S, I> {
 enum Event {
     Answered(Result<Answer, tokio::sync::oneshot::error::RecvError>),
     Came(Option<Request>),
-    NewsDue,
+    Due,
 }
 
 impl<'s, S: SnapshotSource, I> Appends<'s, S, I>
@@ -125,38 +154,80 @@ where
             sent: VecDeque::new(),
             sent_bytes: 0,
             covered: None,
-            news: None,
+            held: None,
+            spare: Spare::new(client.gather_for()),
             failed: None,
         }
     }
 
     pub(super) async fn next(&mut self) -> Option<AppendResult> {
         loop {
-            if self.sent.is_empty() && self.input.is_none() {
-                let Some((news, _)) = self.news.take() else { return self.failed.take().map(Err) };
-                Box::pin(self.send(news)).await;
-                continue;
+            let is_over = self.sent.is_empty() && self.input.is_none();
+            if is_over && self.held.is_none() {
+                return self.failed.take().map(Err);
             }
-            match self.event().await {
+            // Boxed: a quiet group waits for the next request for days.
+            match if is_over { Event::Due } else { self.event().await } {
                 Event::Answered(answered) => return self.take(answered),
                 Event::Came(None) => self.input = None,
-                Event::Came(Some(request)) if self.may_wait(&request) => {
-                    let after = self.client.commit_news_after;
-                    let due = self.news.take().map(|(_, due)| due);
-                    let due = due.unwrap_or_else(|| Box::pin(tokio::time::sleep(after)));
-                    self.news = Some((request, due));
-                }
-                // Boxed: a quiet group waits for the next request for days.
                 Event::Came(Some(request)) => {
-                    self.news = None;
-                    Box::pin(self.send(request)).await;
-                }
-                Event::NewsDue => {
-                    if let Some((news, _)) = self.news.take() {
-                        Box::pin(self.send(news)).await;
+                    if self.held.as_ref().is_some_and(|held| !goes_on(&held.request, &request)) {
+                        Box::pin(self.release()).await;
+                    }
+                    if self.failed.is_none()
+                        && let Some((request, has_waited)) = self.hold(request)
+                    {
+                        Box::pin(self.send(request, has_waited)).await;
                     }
                 }
+                Event::Due => Box::pin(self.release()).await,
             }
+        }
+    }
+
+    /// Joins a request with what is held, and holds that or gives it back, with whether entries have waited.
+    fn hold(&mut self, mut request: Request) -> Option<(Request, bool)> {
+        let (now, mut timer) = (self.client.links.shared.now(), None);
+        let mut has_waited = false;
+        if let Some(Held { request: mut before, until, due }) = self.held.take() {
+            has_waited = !before.entries.is_empty();
+            before.entries.append(&mut request.entries);
+            request = Request { leader_commit: request.leader_commit, ..before };
+            timer = Some((until, due));
+        }
+        let until = if self.is_news(&request) {
+            let latest = now.plus(self.client.commit_news_after);
+            Some(timer.as_ref().map_or(latest, |timer| timer.0))
+        } else {
+            self.spared(&request, has_waited, now)
+        };
+        let Some(until) = until else {
+            self.spare.release(now);
+            return Some((request, has_waited));
+        };
+        let sleep = || Box::pin(tokio::time::sleep(until.since(now)));
+        let due = timer.filter(|timer| timer.0 == until).map_or_else(sleep, |timer| timer.1);
+        self.held = Some(Held { request, until, due });
+        None
+    }
+
+    /// Until when the follower can do without these entries.
+    fn spared(&mut self, request: &Request, has_waited: bool, now: MonoTime) -> Option<MonoTime> {
+        if !self.spare.is_ready() || !is_small(&request.entries) {
+            return None;
+        }
+        if !has_waited && !self.client.is_spare() {
+            self.spare.race();
+            return None;
+        }
+        let (last, committed) = (request.entries.last()?, request.leader_commit);
+        self.spare.hold(Offer { last: last.index, committed: committed.map(|id| id.index) }, now)
+    }
+
+    async fn release(&mut self) {
+        if let Some(held) = self.held.take() {
+            self.spare.release(self.client.links.shared.now());
+            self.send(held.request, true).await;
         }
     }
 
@@ -180,8 +251,8 @@ where
                     return Poll::Ready(Event::Came(request));
                 }
             }
-            match &mut self.news {
-                Some((_, due)) if may_send => due.as_mut().poll(cx).map(|()| Event::NewsDue),
+            match &mut self.held {
+                Some(held) if may_send => held.due.as_mut().poll(cx).map(|()| Event::Due),
                 _ => Poll::Pending,
             }
         })
@@ -197,7 +268,7 @@ where
     }
 
     /// Whether a request says no more than that something was committed which the follower has.
-    fn may_wait(&self, request: &Request) -> bool {
+    fn is_news(&self, request: &Request) -> bool {
         !self.client.commit_news_after.is_zero()
             && request.entries.is_empty()
             && self.sent.is_empty()
@@ -205,7 +276,9 @@ where
             && request.prev_log_id == self.covered
     }
 
-    async fn send(&mut self, request: Request) {
+    async fn send(&mut self, request: Request, has_waited: bool) {
+        let races = !has_waited && is_small(&request.entries);
+        let raced_at = races.then(|| self.client.links.shared.now());
         for part in parts(&request, self.client.links.shared.settings.append_bytes_max) {
             self.client.hold_back(&part).await;
             match self.client.send_append(&part).await {
@@ -215,7 +288,8 @@ where
                     self.sent_bytes += bytes;
                     self.covered = last;
                     let is_waited_for = (1..SMALL_BYTES).contains(&bytes) && self.client.is_near();
-                    self.sent.push_back(Sent { prev, last, bytes, waiting, is_waited_for });
+                    let sent = Sent { prev, last, bytes, waiting, is_waited_for, raced_at };
+                    self.sent.push_back(sent);
                 }
                 Err(error) => {
                     self.failed = Some(rpc_error(&error));
@@ -234,6 +308,9 @@ where
         let sent = self.sent.pop_front()?;
         self.sent_bytes -= sent.bytes;
         self.client.links.shared.note_append();
+        if let Some(at) = sent.raced_at {
+            self.spare.answered(at, self.client.links.shared.now());
+        }
         let read = answered
             .unwrap_or(Err(PeerError::Stopping))
             .and_then(|head| Ok(codec::append_answer(&mut WireReader::new(head))?));
@@ -261,7 +338,7 @@ where
 
     fn end(&mut self) {
         self.input = None;
-        self.news = None;
+        self.held = None;
         self.failed = None;
         self.sent.clear();
         self.sent_bytes = 0;

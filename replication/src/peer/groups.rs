@@ -77,6 +77,11 @@ pub trait GroupRpc: Send + Sync + 'static {
         None
     }
 
+    /// How many replicas a producer waits for.
+    fn copies_wanted(&self) -> usize {
+        self.voters().len() / 2 + 1
+    }
+
     /// Takes in a snapshot of which `head` has come and `bytes` bytes are to come.
     ///
     /// # Errors

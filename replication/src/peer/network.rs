@@ -21,6 +21,11 @@ use openraft::raft::{
 };
 use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 use ottla_leaders::pace::Pace;
+use ottla_leaders::spare::is_spare;
+use ottla_wire::error::PeerError;
+use ottla_wire::frame::{FrameKind, OutFrame};
+use ottla_wire::hello::{BY_KEY, Lane};
+use ottla_wire::primitives::{CodecError, WireReader, WireWrite};
 use parking_lot::Mutex;
 
 use super::appends::{Appends, payload_bytes};
@@ -31,10 +36,6 @@ use super::links::Links;
 use super::raft_codec::{self as codec, AppendPart};
 use crate::leadership::Claim;
 use crate::raft::{GroupId, ReplicaId, TypeConfig, Vote};
-use ottla_wire::error::PeerError;
-use ottla_wire::frame::{FrameKind, OutFrame};
-use ottla_wire::hello::{BY_KEY, Lane};
-use ottla_wire::primitives::{CodecError, WireReader, WireWrite};
 
 /// Makes the clients of one group. `S` is the snapshot that the group sends.
 pub struct GroupNetwork<S> {
@@ -150,6 +151,22 @@ impl<S: SnapshotSource> ReplicaClient<S> {
             return;
         }
         shared.throttle.wait(&self.group, node, bytes as u64, || shared.now()).await;
+    }
+
+    /// For how long records may wait: not at all where followers act on what is committed.
+    pub(super) fn gather_for(&self) -> Duration {
+        let is_told = self.commit_news_after.is_zero();
+        if is_told { Duration::ZERO } else { self.links.shared.settings.gather_for }
+    }
+
+    /// Whether the group commits without this replica, and has another to take the leader's place.
+    pub(super) fn is_spare(&self) -> bool {
+        let (shared, node) = (&self.links.shared, self.target.node);
+        let in_sync = shared.table.look(&self.group, |claim| claim.map(|it| it.isr.clone()));
+        let group = shared.groups.get(&self.group).zip(in_sync);
+        group.is_some_and(|(group, in_sync)| {
+            is_spare(node, shared.me, &group.preference(), &in_sync, group.copies_wanted())
+        })
     }
 
     /// See [`PeerSettings::near_below`](super::PeerSettings::near_below).

@@ -52,6 +52,8 @@ pub struct PeerSettings {
     /// said to it: the news then rides with the next batch, which halves what a sparse load costs. For who
     /// reads from followers it is the delay of the last records.
     pub commit_news_after: Duration,
+    /// How long small appends may gather for a follower that no commit needs.
+    pub gather_for: Duration,
     /// Snapshots and segments to one peer.
     pub bulk_bytes_per_second: u64,
     pub bulk_chunk_bytes: usize,
@@ -87,6 +89,7 @@ impl Default for PeerSettings {
             append_window_bytes: 4 << 20,
             near_below: Duration::from_micros(400),
             commit_news_after: Duration::from_millis(100),
+            gather_for: Duration::from_millis(20),
             bulk_bytes_per_second: 64 << 20,
             bulk_chunk_bytes: 256 << 10,
             bulk_at_once: 8,

@@ -7,4 +7,5 @@ mod elections;
 mod faults;
 mod nodes;
 mod snapshots;
+mod spare;
 mod strangers;

@@ -38,6 +38,7 @@ impl Group {
 
     /// Waits until `copies` replicas have everything below `at`, or until this one leads no more.
     pub async fn replicated(&self, at: Offset, copies: usize) {
+        self.progress.lock().copies_wanted = copies;
         let mut metrics = self.raft().metrics();
         while self.leadership().leader == Some(self.replica()) && self.copies(at) < copies {
             if metrics.changed().await.is_err() {

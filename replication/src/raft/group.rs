@@ -173,6 +173,8 @@ pub(super) struct Progress {
     /// When it was looked at last, and the log end then.
     looked: Option<(MonoTime, Offset)>,
     pub(super) caught_up: BTreeMap<ReplicaId, MonoTime>,
+    /// How many replicas were last waited for beyond a commit.
+    pub(super) copies_wanted: usize,
 }
 
 /// One replica of a group.

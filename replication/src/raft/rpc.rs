@@ -128,6 +128,10 @@ impl GroupRpc for Group {
         self.log.with_map(|map| map.last().map(|point| point.index))
     }
 
+    fn copies_wanted(&self) -> usize {
+        self.majority().max(self.progress.lock().copies_wanted)
+    }
+
     fn snapshot_sink(&self, snapshot: IncomingSnapshot) -> io::Result<Box<dyn SnapshotSink>> {
         Ok(Box::new(Sink::begin(self.raft.clone(), Arc::clone(&self.log), snapshot)?))
     }

@@ -18,7 +18,7 @@ use crate::raft::TypeConfig;
 type Request = AppendEntriesRequest<TypeConfig>;
 
 /// What openraft says where nothing is new but that `index` is committed, which the follower has.
-fn news(index: u64) -> Request {
+pub(super) fn news(index: u64) -> Request {
     let mut request = append(index, index);
     request.prev_log_id = Some(log_id(index));
     request.entries.clear();
@@ -27,7 +27,7 @@ fn news(index: u64) -> Request {
 }
 
 /// A stream of requests that come when they are given.
-fn given() -> (mpsc::UnboundedSender<Request>, BoxStream<'static, Request>) {
+pub(super) fn given() -> (mpsc::UnboundedSender<Request>, BoxStream<'static, Request>) {
     let (give, given) = mpsc::unbounded_channel();
     let next = |mut given: mpsc::UnboundedReceiver<Request>| async {
         let request = given.recv().await?;

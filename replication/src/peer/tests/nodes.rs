@@ -320,6 +320,7 @@ pub(super) struct FakeGroup {
     pub(super) snapshots: Arc<Mutex<Vec<Vec<u8>>>>,
     pub(super) answer: AppendEntriesResponse<TypeConfig>,
     pub(super) last_index: Option<u64>,
+    pub(super) in_sync: Vec<NodeId>,
 }
 
 pub(super) fn fake(node: i32, preference: &[i32]) -> FakeGroup {
@@ -335,6 +336,7 @@ pub(super) fn fake(node: i32, preference: &[i32]) -> FakeGroup {
         snapshots: Arc::default(),
         answer: AppendEntriesResponse::Success,
         last_index: None,
+        in_sync: vec![NodeId(node)],
     }
 }
 
@@ -378,7 +380,7 @@ impl GroupRpc for FakeGroup {
     }
 
     fn isr(&self, _still: Duration, _before: &[NodeId]) -> Vec<NodeId> {
-        vec![self.me.node]
+        self.in_sync.clone()
     }
 
     fn append_entries(

@@ -544,6 +544,8 @@ fn options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error::Error
         format!("transaction.state.log.replication.factor={}", layout.voters()),
         "transaction.state.log.min.isr=1".to_owned(),
         "transaction.abort.timed.out.transaction.cleanup.interval.ms=500".to_owned(),
+        // Links are slow here: with the default no follower is ever spared.
+        format!("ottla.replica.gather.ms={}", [20, 200, 500][(machine.seed % 3) as usize]),
     ];
     if layout.shrinks {
         settings.push("log.retention.check.interval.ms=300".to_owned());
