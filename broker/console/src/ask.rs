@@ -6,8 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf as _, BytesMut};
-use kafka_protocol::messages::ResponseHeader;
+use bytes::BytesMut;
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request, StrBytes};
 use ottla_platform::clock::Clock;
 use ottla_platform::lane::Lane;
@@ -15,6 +14,7 @@ use ottla_protocol::guard;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;
 
+use crate::frame;
 use crate::host::{Caller, Question, Sight};
 use crate::problem::Problem;
 use crate::sieve::Sieve;
@@ -111,15 +111,9 @@ impl User {
             answer = self.caller.call(question) => answer,
             () = self.clock.sleep_until(deadline) => Err("it took too long".to_owned()),
         };
-        let mut frame = answer.map_err(|reason| Problem::silent(format!("{name}: {reason}")))?;
-        // The frame's length.
-        if frame.len() < 4 {
-            return Err(Problem::silent(format!("{name} is not answered")));
-        }
-        frame.advance(4);
-        ResponseHeader::decode(&mut frame, Q::Response::header_version(version))
-            .and_then(|_| Q::Response::decode(&mut frame, version))
-            .map_err(|error| Problem::silent(format!("{name}: the answer is unreadable: {error}")))
+        let opened = answer.and_then(|frame| frame::opened(frame, version));
+        let (_, answer) = opened.map_err(|reason| Problem::silent(format!("{name}: {reason}")))?;
+        Ok(answer)
     }
 }
 

@@ -23,6 +23,7 @@ mod brokers;
 mod crowd;
 mod files;
 mod find;
+mod frame;
 mod grants;
 mod groups;
 mod history;

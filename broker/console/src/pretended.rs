@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse, ResponseHeader};
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Request as _};
@@ -53,11 +53,7 @@ impl Cluster {
 
 /// An answer as it comes from a socket.
 pub(crate) fn framed<R: Encodable + HeaderVersion>(answer: &R, version: i16) -> Bytes {
-    let mut frame = BytesMut::new();
-    frame.put_i32(0);
-    ResponseHeader::default().encode(&mut frame, R::header_version(version)).unwrap();
-    answer.encode(&mut frame, version).unwrap();
-    frame.freeze()
+    crate::frame::closed(&ResponseHeader::default(), answer, version).unwrap()
 }
 
 impl Caller for Cluster {

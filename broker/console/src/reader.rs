@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, TopicName};
@@ -194,8 +194,12 @@ impl Reading<'_> {
                 .with_topics(vec![topic]);
             (Arc::new(sieve), user.ask_node(leader, FETCH_VERSION, &request).await)
         });
+        // A search keeps one broker busy at a time, whatever they share; who waits does so at all of them.
+        let at_once = if self.find.is_search() && wait_ms == 0 { 1 } else { usize::MAX };
+        let answers: Vec<_> =
+            stream::iter(answers.collect::<Vec<_>>()).buffered(at_once).collect().await;
         let mut pieces = Vec::new();
-        for (sieve, answer) in join_all(answers).await {
+        for (sieve, answer) in answers {
             let answer = answer?;
             problem::check(answer.error_code, None)?;
             for data in answer.responses.into_iter().flat_map(|topic| topic.partitions) {
@@ -260,11 +264,12 @@ mod tests {
     use crate::pretended::framed;
     use crate::sample::Partition;
     use bytes::Bytes;
+    use futures_util::FutureExt as _;
     use futures_util::future::BoxFuture;
     use kafka_protocol::messages::FetchResponse;
     use kafka_protocol::messages::fetch_response::FetchableTopicResponse;
     use kafka_protocol::protocol::Decodable as _;
-    use ottla_platform::clock::{Clock, Sleep, TimeSource};
+    use ottla_platform::clock::{Clock, Sleep, SystemClock, TimeSource};
     use ottla_protocol::model::{MonoTime, Now, Timestamp};
     use ottla_protocol::records::{BatchBuilder, Codec, Compression, NewRecord};
     use ottla_security::Principal;
@@ -292,7 +297,10 @@ mod tests {
 
     /// A log without an end: each fetch takes 50 ms and gives a batch of 1000 records.
     #[derive(Debug, Default)]
-    struct Log(Times);
+    struct Log {
+        times: Times,
+        is_silent: bool,
+    }
 
     impl Caller for Log {
         fn principal(&self) -> Principal {
@@ -314,7 +322,10 @@ mod tests {
         fn call(&self, mut asked: Question) -> BoxFuture<'static, Result<Bytes, String>> {
             let request = FetchRequest::decode(&mut asked.body, asked.api_version).unwrap();
             let from = request.topics[0].partitions[0].fetch_offset;
-            self.0.0.lock().0 += Duration::from_millis(50);
+            self.times.0.lock().0 += Duration::from_millis(50);
+            if self.is_silent {
+                return Box::pin(std::future::pending());
+            }
             let mut batch = BatchBuilder::new(Compression::new(Codec::None, None));
             for _ in 0..1000 {
                 let (key, value) = (None, Some(&[b'x'; 100][..]));
@@ -339,7 +350,8 @@ mod tests {
     async fn slice(text: &str) -> (u64, Duration, Duration) {
         let times = Times::default();
         let clock: Clock = Arc::new(times.clone());
-        let (user, room) = (User::new(Arc::new(Log(times.clone())), &clock), Room::default());
+        let log = Log { times: times.clone(), is_silent: false };
+        let (user, room) = (User::new(Arc::new(log), &clock), Room::default());
         let (replicas, in_sync, start, end) = Default::default();
         let led = Partition { index: 0, leader: 1, replicas, in_sync, start, end, bytes: 0 };
         let topic = Topic { partitions: vec![led], ..Topic::default() };
@@ -377,6 +389,32 @@ mod tests {
         let asked = |index, high| search.bytes_for(index, Span { low: 0, next: 0, high }, 1);
         assert_eq!(asked(1, FOREVER), SEARCH_ROUND_BYTES);
         assert_eq!((asked(1, 2000), asked(1, 10)), (2_500_000, ROUND_BYTES));
+    }
+
+    /// How many of three leaders are asked before the first has answered.
+    async fn asked_at_once(text: &str, wait_ms: i32) -> u32 {
+        let times = Times::default();
+        let clock = SystemClock::shared();
+        let log = Log { times: times.clone(), is_silent: true };
+        let (user, room) = (User::new(Arc::new(log), &clock), Room::default());
+        let led = |index| {
+            let (replicas, in_sync, start, end) = Default::default();
+            Partition { index, leader: index, replicas, in_sync, start, end, bytes: 0 }
+        };
+        let topic = Topic { partitions: (0..3).map(led).collect(), ..Topic::default() };
+        let find = &Find { text: text.to_owned(), ..Find::default() };
+        let (user, room, topic, name) = (&user, &room, &topic, "t");
+        let reading =
+            Reading { user, room, name, topic, find, backwards: false, limit: 9, wait_ms };
+        let mut spans = (0..3).map(|index| (index, Span { low: 0, next: 0, high: 9 })).collect();
+        assert!(reading.go_on(&mut spans).now_or_never().is_none());
+        (times.0.lock().0.as_millis() / 50) as u32
+    }
+
+    #[tokio::test]
+    async fn a_search_asks_one_leader_at_a_time_unless_it_waits_for_records() {
+        assert_eq!(asked_at_once("x", 0).await, 1);
+        assert_eq!((asked_at_once("x", 500).await, asked_at_once("", 0).await), (3, 3));
     }
 
     #[tokio::test]

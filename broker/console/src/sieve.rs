@@ -6,15 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
+use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::{FetchResponse, ResponseHeader};
-use kafka_protocol::protocol::{Decodable as _, Encodable as _, HeaderVersion as _};
 use ottla_protocol::records::{Batch, BatchIter, ControlRecord, ControlType, EndTxnMarker};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::find::{Find, Needle};
+use crate::frame;
 use crate::shown::{Ended, ShownRecord};
 use crate::span::Span;
 
@@ -66,10 +66,8 @@ impl Sieve {
     }
 
     fn try_sift(&self, frame: &Bytes) -> Option<Bytes> {
-        let mut rest = frame.slice(frame.len().min(4)..);
-        let header_version = FetchResponse::header_version(FETCH_VERSION);
-        let header = ResponseHeader::decode(&mut rest, header_version).ok()?;
-        let mut answer = FetchResponse::decode(&mut rest, FETCH_VERSION).ok()?;
+        let (header, mut answer): (_, FetchResponse) =
+            frame::opened(frame.clone(), FETCH_VERSION).ok()?;
         let room = FOUND_BYTES_MAX / self.spans.len().max(1);
         let partitions = answer.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
         for data in partitions.filter(|data| has_records(data)) {
@@ -77,13 +75,7 @@ impl Sieve {
             data.unknown_tagged_fields.insert(SIFTED, serde_json::to_vec(&sifted).ok()?.into());
             (data.records, data.aborted_transactions) = (None, None);
         }
-        let mut frame = BytesMut::new();
-        frame.put_i32(0);
-        header.encode(&mut frame, header_version).ok()?;
-        answer.encode(&mut frame, FETCH_VERSION).ok()?;
-        let length = i32::try_from(frame.len() - 4).ok()?;
-        frame[..4].copy_from_slice(&length.to_be_bytes());
-        Some(frame.freeze())
+        frame::closed(&header, &answer, FETCH_VERSION)
     }
 
     /// What is to be shown of a partition's answer, whether or not its leader has looked through it: this
@@ -212,9 +204,8 @@ mod tests {
         let topic = FetchableTopicResponse::default().with_partitions(vec![data]);
         let frame = framed(&FetchResponse::default().with_responses(vec![topic]), FETCH_VERSION);
         let frame = sieve.sift(frame);
-        let mut rest = frame.slice(4..);
-        ResponseHeader::decode(&mut rest, 1).unwrap();
-        let mut answer = FetchResponse::decode(&mut rest, FETCH_VERSION).unwrap();
+        let (_, mut answer): (_, FetchResponse) =
+            frame::opened(frame.clone(), FETCH_VERSION).unwrap();
         (answer.responses.remove(0).partitions.remove(0), frame.len())
     }
 

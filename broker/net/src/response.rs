@@ -136,9 +136,12 @@ impl ResponseFrame {
             match segment {
                 Segment::Bytes(bytes) => to.extend_from_slice(bytes),
                 Segment::File { file, position, len, .. } => {
-                    match file.read_bytes_at(*position, *len as usize) {
-                        Ok(bytes) => to.extend_from_slice(&bytes),
-                        Err(error) => tracing::error!(%error, "an answer is cut short"),
+                    // Into its place: to get and give back memory for megabytes stops other threads, too.
+                    let at = to.len();
+                    to.resize(at + *len as usize, 0);
+                    if let Err(error) = file.read_exact_at(&mut to[at..], *position) {
+                        tracing::error!(%error, "an answer is cut short");
+                        to.truncate(at);
                     }
                 }
             }
