@@ -1,0 +1,149 @@
+//! What keeps a client out of a listener, and what `doctor` and every other command say about it.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, SystemTime};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use ottla_harness::blocking::TestCluster;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+fn pem(label: &str, der: &[u8]) -> String {
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", BASE64.encode(der))
+}
+
+fn named(name: &str, host: &str, days: (i32, i32)) -> CertificateParams {
+    let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();
+    params.distinguished_name.push(DnType::CommonName, name);
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
+    let at = |days: i32| {
+        let span = DAY * days.unsigned_abs();
+        date_time_ymd(1970, 1, 1) + if days < 0 { now - span } else { now + span }
+    };
+    (params.not_before, params.not_after) = (at(days.0), at(days.1));
+    params
+}
+
+/// An authority in `ca.pem`, and what it has signed beside it.
+fn make_certificates(folder: &Path) {
+    let key = KeyPair::generate().unwrap();
+    let mut params = named("authority", "authority", (-9, 99));
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let write = |name: &str, text: String| std::fs::write(folder.join(name), text).unwrap();
+    write("ca.pem", pem("CERTIFICATE", params.self_signed(&key).unwrap().der()));
+    let issuer = Issuer::new(params, key);
+    for (name, host, days) in [
+        ("good", "127.0.0.1", (-1, 99)),
+        ("other", "kafka.example", (-1, 99)),
+        ("ended", "127.0.0.1", (-8, -2)),
+        ("early", "127.0.0.1", (2, 99)),
+    ] {
+        let key = KeyPair::generate().unwrap();
+        let signed = named(name, host, days).signed_by(&key, &issuer).unwrap();
+        let text = pem("PRIVATE KEY", key.serialized_der()) + &pem("CERTIFICATE", signed.der());
+        write(&format!("{name}.pem"), text);
+    }
+}
+
+/// One broker with a listener for each way to be kept out.
+fn start(folder: &Path) -> TestCluster {
+    let mut builder = TestCluster::builder();
+    let mut listeners = vec!["PLAINTEXT".to_owned(), "PASSWORD".to_owned()];
+    let mut map = vec!["PLAINTEXT:PLAINTEXT".to_owned(), "PASSWORD:SASL_PLAINTEXT".to_owned()];
+    for name in ["good", "other", "ended", "early"] {
+        let (key, file) = (format!("listener.name.{name}.ssl.keystore"), format!("{name}.pem"));
+        builder = builder.config(&format!("{key}.type"), "PEM");
+        builder = builder.config(&format!("{key}.location"), folder.join(file).to_str().unwrap());
+        listeners.push(name.to_uppercase());
+        map.push(format!("{}:SSL", name.to_uppercase()));
+    }
+    let listeners: Vec<_> = listeners.iter().map(|of| format!("{of}://127.0.0.1:0")).collect();
+    builder
+        .config("listeners", &listeners.join(","))
+        .config("listener.security.protocol.map", &map.join(","))
+        .config("sasl.enabled.mechanisms", "PLAIN")
+        .config(
+            "listener.name.password.plain.sasl.jaas.config",
+            "x.PlainLoginModule required user_ann=\"geheim\";",
+        )
+        .start_blocking()
+        .unwrap()
+}
+
+fn run(address: &str, words: &str, settings: &[String]) -> (Option<i32>, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command.args(words.split(' ')).args(["-b", address]).env_clear().stdin(Stdio::null());
+    for setting in settings {
+        command.args(["-X", setting]);
+    }
+    let output = command.output().unwrap();
+    let said = [&output.stdout[..], &output.stderr[..]].concat();
+    (output.status.code(), String::from_utf8(said).unwrap())
+}
+
+#[test]
+fn whatever_keeps_a_client_out_is_named_with_its_cure() {
+    let folder = tempfile::tempdir().unwrap();
+    make_certificates(folder.path());
+    let cluster = start(folder.path());
+    let trusting = format!("ssl.ca.location={}", folder.path().join("ca.pem").display());
+    let tls = ["security.protocol=SSL", &trusting];
+    let elsewhere = format!("ssl.ca.location={}", folder.path().join("good.pem").display());
+    let password = |mechanism, password| {
+        ["security.protocol=SASL_PLAINTEXT", "sasl.username=ann", mechanism, password]
+    };
+    let (plain, scram) = ("sasl.mechanism=PLAIN", "sasl.mechanism=SCRAM-SHA-512");
+    let right = "sasl.password=geheim";
+    for (listener, settings, cause, cure) in [
+        ("OTHER", &tls[..], "is for kafka.example, not for 127.0.0.1", "connect by a name"),
+        (
+            "OTHER",
+            &[tls[0], &elsewhere],
+            "nobody whom this client trusts",
+            "ssl.truststore.location",
+        ),
+        ("ENDED", &tls, "its certificate ended 20", "renew it"),
+        ("EARLY", &tls, "its certificate begins 20", "clock"),
+        (
+            "PASSWORD",
+            &password(scram, right),
+            "does not have SCRAM-SHA-512",
+            "sasl.mechanism=PLAIN",
+        ),
+        ("PASSWORD", &password(plain, "sasl.password=falsch"), "uthentication", "sasl.password"),
+        ("PLAINTEXT", &password(plain, right), "asks nobody for a password", "=PLAINTEXT"),
+        ("PLAINTEXT", &tls, "when it hears TLS", "set security.protocol"),
+        ("GOOD", &[], "speaks TLS", "security.protocol=SSL"),
+        ("PASSWORD", &[], "", "security.protocol=SASL_PLAINTEXT"),
+    ] {
+        let address = cluster.listener_of(1, listener).unwrap();
+        let settings: Vec<String> = settings.iter().map(|of| (*of).to_owned()).collect();
+        for (words, code) in [("doctor", 3), ("topic list --timeout 20s", 4)] {
+            let (exit, said) = run(address, words, &settings);
+            assert_eq!(exit, Some(code), "{listener} {settings:?}: {said}");
+            assert!(said.contains(cause) && said.contains(cure), "{listener} {settings:?}: {said}");
+            assert!(!said.contains("geheim") && !said.contains("falsch"), "{said}");
+        }
+    }
+    let good = tls.map(str::to_owned);
+    let (exit, said) = run(cluster.listener_of(1, "GOOD").unwrap(), "doctor", &good);
+    assert_eq!(exit, Some(0), "{said}");
+    assert!(said.contains("CN=good for 127.0.0.1, signed by CN=authority, ends 20"), "{said}");
+}
+
+#[test]
+fn a_back_door_beside_guarded_ones_is_a_warning() {
+    let cluster = TestCluster::builder()
+        .brokers(2)
+        .config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .config("super.users", "User:ANONYMOUS")
+        .start_blocking()
+        .unwrap();
+    let (exit, said) = run(cluster.bootstrap(), "doctor", &[]);
+    assert_eq!(exit, Some(0), "{said}");
+    assert_eq!(said.matches("whoever reaches it can join as a broker").count(), 2, "{said}");
+    assert!(said.contains("ottla cluster secret FILE"), "{said}");
+}

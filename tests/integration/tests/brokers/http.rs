@@ -1,0 +1,159 @@
+//! The HTTP port of a single node.
+//!
+//! Owns: health, and the series that dashboards read of topics and groups. Never: what only a cluster
+//! has (`cluster_metrics.rs`).
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use ottla_harness::blocking::TestCluster;
+use ottla_integration::group::{self, Member};
+use ottla_integration::http::{get, value};
+use ottla_integration::until;
+
+fn start() -> TestCluster {
+    let builder = TestCluster::builder().topic("t", 1);
+    builder.config("ottla.http.listener", "127.0.0.1:0").start_blocking().unwrap()
+}
+
+#[test]
+fn a_ready_broker_says_so() {
+    let cluster = start();
+    let http = cluster.http_address().unwrap();
+    for (path, status, body) in [
+        ("/livez", 200, "live\n"),
+        ("/readyz", 200, "ready\n"),
+        ("/readyz?verbose", 200, "[+] metadata\n"),
+        ("/elsewhere", 404, "/livez, /readyz and /metrics\n"),
+    ] {
+        let answer = get(http, path);
+        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {answer}");
+        assert!(answer.contains(body), "{path}: {answer}");
+    }
+}
+
+#[test]
+fn a_scrape_tells_rates_sizes_offsets_and_lag() {
+    let cluster = start();
+    cluster.produce("t", 0, &[(b"k", b"1"), (b"k", b"2"), (b"k", b"3")]).unwrap();
+    assert_eq!(cluster.records("t").unwrap().len(), 3);
+    Member::open(cluster.bootstrap()).find_coordinator();
+    let [(mut member, joined), _] = group::two_members(cluster.bootstrap());
+    assert_eq!(member.commit(&joined, 1), 0);
+
+    let text = get(cluster.http_address().unwrap(), "/metrics");
+    let of = |series: &str| value(&text, series).unwrap_or_else(|| panic!("no {series}: {text}"));
+    let topic =
+        |name: &str| of(&format!("kafka_server_brokertopicmetrics_{name}_total{{topic=\"t\"}}"));
+    assert_eq!((topic("messagesin"), topic("totalproducerequests")), (3.0, 1.0));
+    assert!(topic("totalfetchrequests") >= 1.0);
+    assert_eq!(topic("failedproducerequests") + topic("failedfetchrequests"), 0.0);
+    let stored = topic("bytesin");
+    assert!(stored > 0.0 && topic("bytesout") >= stored, "{text}");
+    let committed = "{topic=\"__consumer_offsets\"}";
+    assert!(of(&format!("kafka_server_brokertopicmetrics_bytesin_total{committed}")) > 0.0);
+    let partition = "{topic=\"t\",partition=\"0\"}";
+    assert_eq!(of(&format!("kafka_log_log_size{partition}")), stored);
+    assert_eq!(of(&format!("kafka_topic_partition_current_offset{partition}")), 3.0);
+    assert_eq!(of(&format!("kafka_topic_partition_oldest_offset{partition}")), 0.0);
+    let committed = "{consumergroup=\"g\",topic=\"t\",partition=\"0\"}";
+    assert_eq!(of(&format!("kafka_consumergroup_current_offset{committed}")), 1.0);
+    assert_eq!(of(&format!("kafka_consumergroup_lag{committed}")), 2.0);
+    assert!(of("kafka_server_socket_server_metrics_connection_count{listener=\"all\"}") >= 1.0);
+}
+
+#[test]
+fn the_port_answers_while_the_start_waits_for_others() {
+    let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let (http, own, missing) = (free().to_string(), free(), free());
+    let builder = TestCluster::builder()
+        .config("ottla.http.listener", &http)
+        .config("listeners", &format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{own}"))
+        .config("controller.listener.names", "CONTROLLER")
+        .config("controller.quorum.voters", &format!("1@{own},2@{missing}"));
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
+    let start = runtime.spawn(ottla_harness::Builder::start(builder));
+    until("the port to be bound", || std::net::TcpStream::connect(&http).ok());
+    assert!(get(&http, "/livez").starts_with("HTTP/1.1 200 "));
+    for path in ["/readyz", "/metrics"] {
+        let answer = get(&http, path);
+        assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
+        assert!(
+            answer.contains("waits for the nodes ") && answer.contains(&missing.to_string()),
+            "{answer}"
+        );
+    }
+    assert!(!start.is_finished());
+    runtime.shutdown_background();
+}
+
+#[test]
+fn a_scraper_gets_the_format_that_it_asks_for() {
+    let cluster = start();
+    let http = cluster.http_address().unwrap();
+    let ask = |headers: &str| ottla_integration::http::get_with(http, "/metrics", headers);
+    for (headers, kind, counter) in [
+        ("", "text/plain; version=0.0.4", "# TYPE ottla_connections_refused_total counter\n"),
+        (
+            "Accept: application/openmetrics-text;version=1.0.0,text/plain;q=0.5\r\n",
+            "application/openmetrics-text; version=1.0.0",
+            "# TYPE ottla_connections_refused counter\n",
+        ),
+    ] {
+        let answer = String::from_utf8(ask(headers)).unwrap();
+        assert!(answer.contains(kind) && answer.contains(counter), "{answer}");
+        assert!(answer.contains("\nottla_connections_refused_total 0\n"), "{answer}");
+    }
+    let packed = ask("Accept-Encoding: gzip, deflate\r\n");
+    let head = packed.windows(4).position(|end| end == b"\r\n\r\n").unwrap();
+    let (head, body) = packed.split_at(head + 4);
+    assert!(String::from_utf8_lossy(head).contains("content-encoding: gzip"));
+    assert!(body.starts_with(b"\x1f\x8b"), "what gzip begins with");
+}
+
+#[test]
+fn probes_that_stay_do_not_keep_the_next_one_out() {
+    let cluster = start();
+    let http = cluster.http_address().unwrap();
+    let mut answer = [0; 15];
+    let _staying: Vec<_> = (0..100)
+        .map(|index| {
+            let mut stream = TcpStream::connect(http).unwrap();
+            stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+            stream.write_all(b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
+            stream.read_exact(&mut answer).unwrap_or_else(|error| panic!("probe {index}: {error}"));
+            assert_eq!(&answer, b"HTTP/1.1 200 OK");
+            stream
+        })
+        .collect();
+}
+
+/// A probe that waits for others restarts a broker that has nothing but work.
+#[test]
+fn health_is_told_however_many_others_are_slow() {
+    let builder = TestCluster::builder().config("ottla.http.listener", "127.0.0.1:0");
+    let cluster = builder.config("ottla.console", "on").start_blocking().unwrap();
+    let http = cluster.http_address().unwrap();
+    let connect = || TcpStream::connect(http).unwrap();
+    // They say nothing, more than the port has connections.
+    let _silent: Vec<_> = (0..80).map(|_| connect()).collect();
+    assert!(get(http, "/livez").starts_with("HTTP/1.1 200 "));
+    // They begin a question to the console, and do not end it.
+    let half = format!(
+        "POST /console/api/topics HTTP/1.1\r\nHost: {http}\r\nOrigin: http://{http}\r\n\
+         Content-Type: application/json\r\nContent-Length: 2\r\n\r\n{{"
+    );
+    let mut slow: Vec<_> = (0..60).map(|_| connect()).collect();
+    for stream in &mut slow {
+        stream.write_all(half.as_bytes()).unwrap();
+        stream.set_nonblocking(true).unwrap();
+    }
+    let answer = |stream: &mut TcpStream| {
+        let mut begun = [0; 12];
+        stream.read_exact(&mut begun).ok().map(|()| begun)
+    };
+    let refused = until("a refusal", || slow.iter_mut().find_map(answer));
+    assert_eq!(&refused, b"HTTP/1.1 503");
+    assert!(get(http, "/readyz").starts_with("HTTP/1.1 200 "));
+}

@@ -1,0 +1,89 @@
+//! The dashboards and alert rules in `docker/monitoring`, beside what brokers tell.
+//!
+//! Owns: that every series which they name is there. Never: a Prometheus.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use ottla_differential::batch::Batch;
+use ottla_harness::{TestCluster, TopicBuilder};
+use ottla_integration::group::{self, Member};
+use ottla_integration::http::get;
+use ottla_integration::until;
+use serde_json::json;
+
+/// How names of series begin that a broker tells.
+const OURS: [&str; 3] = ["kafka_", "ottla_", "process_"];
+
+fn names(text: &str) -> BTreeSet<String> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let ours = words.filter(|word| OURS.iter().any(|prefix| word.starts_with(prefix)));
+    ours.map(str::to_owned).collect()
+}
+
+/// Names of series that some broker has a value for.
+fn told(cluster: &TestCluster) -> BTreeSet<String> {
+    let scrapes = cluster.running().into_iter().map(|node| {
+        let scrape = get(cluster.http_address_of(node).unwrap(), "/metrics");
+        let series = scrape.lines().filter(|line| !line.starts_with('#'));
+        series.filter_map(|line| line.split(['{', ' ']).next()).map(str::to_owned).collect()
+    });
+    scrapes.reduce(|all: BTreeSet<String>, one| all.union(&one).cloned().collect()).unwrap()
+}
+
+/// A batch whose clock is a day ahead.
+fn refuse_one(cluster: &TestCluster) {
+    let batch = Batch::of(1).with(|batch| batch.records[0].timestamp_delta = 90_000_000);
+    let partition = json!({"Index": 0, "Records": batch.hex()});
+    let body = json!({
+        "TransactionalId": null, "Acks": -1, "TimeoutMs": 10_000,
+        "TopicData": [{"Name": "t", "PartitionData": [partition]}],
+    });
+    for node in cluster.running() {
+        let _answer = ottla_integration::ask(cluster.address_of(node), 0, 8, &body);
+    }
+}
+
+#[tokio::test]
+async fn every_series_of_dashboards_and_alerts_is_told() {
+    let store = tempfile::TempDir::new().unwrap();
+    let small = |topic: TopicBuilder| {
+        topic.config("remote.storage.enable", "true").config("internal.segment.bytes", "100")
+    };
+    let cluster = TestCluster::builder()
+        .brokers(3)
+        .disk()
+        .config("remote.log.storage.system.enable", "true")
+        .config("ottla.remote.store", &format!("file://{}", store.path().display()))
+        .config("remote.log.manager.task.interval.ms", "100")
+        .topic_with("tiered", small)
+        .config("ottla.http.listener", "127.0.0.1:0")
+        .topic_with("t", |topic| topic.replicas(3))
+        .start()
+        .await
+        .unwrap();
+    cluster.produce("t", 0, &[(b"k", b"v"), (b"k", b"w")]).await.unwrap();
+    for _ in 0..3 {
+        cluster.produce("tiered", 0, &[(b"k", b"v")]).await.unwrap();
+    }
+    refuse_one(&cluster);
+    let coordinator = until("a coordinator", || {
+        let (_, address) = group::coordinator_of(cluster.address_of(1))?;
+        let stranger = json!({"GenerationId": 1, "MemberId": "nobody"});
+        let code = Member::open(&address).heartbeat(&stranger);
+        (code == group::UNKNOWN_MEMBER_ID).then_some(address)
+    });
+    let [(mut member, joined), _] = group::two_members(&coordinator);
+    assert_eq!(member.commit(&joined, 1), 0);
+
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docker/monitoring");
+    let wanted: BTreeSet<String> = ["alerts.yaml", "cluster.json", "topics.json"]
+        .into_iter()
+        .flat_map(|file| names(&std::fs::read_to_string(folder.join(file)).unwrap()))
+        .collect();
+    assert!(wanted.len() > 30, "{wanted:?}");
+    let missing = |wanted: &BTreeSet<String>| -> Vec<String> {
+        wanted.difference(&told(&cluster)).cloned().collect()
+    };
+    until("every series", || missing(&wanted).is_empty().then_some(()));
+}

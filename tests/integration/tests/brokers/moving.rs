@@ -1,0 +1,202 @@
+//! A cluster moves from plain text to TLS and passwords, in two rolling restarts, while clients write.
+//!
+//! Owns: the steps that docs/security.md gives. Never: pauses a writer, or forgives a lost record.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use ottla_client::entry::{Entering, Entry, Wire};
+use ottla_client::fetcher::{Event, FetchSettings, Fetcher, OutOfRange, Span};
+use ottla_client::offsets::Isolation;
+use ottla_client::producer::{Producer, ProducerSettings, Target};
+use ottla_client::records::Step;
+use ottla_client::{Client, ClientOptions};
+use ottla_config::security::{ClientAuth, StoreConfig, StoreFormat, TlsConfig};
+use ottla_gate::tls::{HostCheck, TlsClient};
+use ottla_gate::{Knock, Stream};
+use ottla_harness::TestCluster;
+use ottla_protocol::model::Timestamp;
+use ottla_protocol::records::NewRecord;
+use ottla_security::cluster_secret;
+use ottla_security::sasl::Mechanism;
+use ottla_security::sasl::client::Login;
+use ottla_security::sasl::scram::ScramHash;
+use tokio::net::TcpStream;
+
+const PARTITIONS: i32 = 3;
+
+/// All that was acknowledged, at the end.
+type Writing = std::thread::JoinHandle<Vec<String>>;
+
+fn store(name: &str) -> PathBuf {
+    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/../../broker/security/src/stores/files");
+    Path::new(files).join(name)
+}
+
+/// What ann needs to come in by the secured listener.
+#[derive(Debug)]
+struct Ann(Knock);
+
+impl Ann {
+    fn new() -> Self {
+        let (path, format, password) = (store("ca.pem"), StoreFormat::Pem, None);
+        let config = TlsConfig {
+            key_store: None,
+            key_password: None,
+            trust_store: Some(StoreConfig::File { path, format, password }),
+            client_auth: ClientAuth::None,
+            protocols: vec!["TLSv1.3".to_owned()],
+            cipher_suites: Vec::new(),
+            trusts_chain: false,
+            mapping_rules: "DEFAULT".to_owned(),
+        };
+        let mechanism = Mechanism::Scram(ScramHash::Sha512);
+        let (user, secret) = ("ann".to_owned(), "geheim".to_owned());
+        let login = Login { mechanism, user, secret, is_delegated: false };
+        let tls = TlsClient::new(&config, HostCheck::Strict).unwrap();
+        Self(Knock { tls: Some(tls), login: Some(login) })
+    }
+}
+
+impl Entry for Ann {
+    fn enter<'a>(&'a self, host: &'a str, stream: TcpStream) -> Entering<'a> {
+        Box::pin(async move {
+            let stream = self.0.enter(host, Stream::Tcp(stream)).await?;
+            io::Result::Ok(Box::new(stream) as Box<dyn Wire>)
+        })
+    }
+}
+
+/// Writes one record after the other until it is told to stop; gives all that were acknowledged.
+async fn write(options: ClientOptions, name: &'static str, stop: Arc<AtomicBool>) -> Vec<String> {
+    let client = Client::connect(options).await.unwrap();
+    let mut producer = Producer::open(client, ProducerSettings::default()).await.unwrap();
+    producer.add_topic("orders", PARTITIONS);
+    let mut written = Vec::new();
+    while !stop.load(Ordering::Relaxed) {
+        let value = format!("{name} {}", written.len());
+        let record = NewRecord { value: Some(value.as_bytes()), ..NewRecord::at(Timestamp(1)) };
+        let partition = Target::Partition(i32::try_from(written.len()).unwrap() % PARTITIONS);
+        producer.push("orders", partition, record).await.unwrap();
+        producer.flush().await.unwrap();
+        written.push(value);
+    }
+    producer.finish().await.1.unwrap();
+    written
+}
+
+/// The same on a thread of its own.
+fn begin(options: ClientOptions, name: &'static str, stop: &Arc<AtomicBool>) -> Writing {
+    let stop = Arc::clone(stop);
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(write(options, name, stop))
+    })
+}
+
+/// How often each value stands in the topic.
+async fn read(options: ClientOptions, count: usize) -> BTreeMap<String, usize> {
+    let client = Client::connect(options).await.unwrap();
+    let settings = FetchSettings {
+        isolation: Isolation::ReadUncommitted,
+        max_bytes: 8 << 20,
+        partition_max_bytes: 1 << 20,
+        min_bytes: 1,
+        max_wait: Duration::from_millis(500),
+        on_out_of_range: OutOfRange::Fail,
+    };
+    let all = Span { from: 0, until: None };
+    let spans = (0..PARTITIONS).map(|of| (("orders".to_owned(), of), all)).collect();
+    let mut fetcher = Fetcher::start(client, settings, spans);
+    let (mut found, mut seen) = (BTreeMap::new(), 0);
+    while seen < count {
+        let next = tokio::time::timeout(Duration::from_secs(30), fetcher.next()).await;
+        let next = next.unwrap_or_else(|_| panic!("{seen} of {count} records are there"));
+        if let Event::Records(chunk) = next.unwrap().unwrap() {
+            chunk
+                .visit(|record| {
+                    let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
+                    *found.entry(value).or_default() += 1;
+                    seen += 1;
+                    Step::Next
+                })
+                .unwrap();
+        }
+    }
+    found
+}
+
+/// Restarts one broker after the other with these settings.
+async fn roll(cluster: &mut TestCluster, settings: &[(&str, &str)], listeners: fn(&str) -> String) {
+    for node in 1..=3 {
+        cluster.stop_node(node);
+        let before = cluster.config_of(node, "listeners").unwrap();
+        cluster.configure(node, "listeners", &listeners(&before));
+        for (key, value) in settings {
+            cluster.configure(node, key, value);
+        }
+        cluster.start_node(node).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_moves_to_tls_and_passwords_while_clients_write() {
+    let mut cluster = TestCluster::builder()
+        .brokers(3)
+        .topic_with("orders", |topic| topic.partitions(PARTITIONS).replicas(3))
+        .start()
+        .await
+        .unwrap();
+    let (plain_stop, stop) = (Arc::new(AtomicBool::default()), Arc::new(AtomicBool::default()));
+    let plain = ClientOptions::to(cluster.bootstrap().split(','));
+    let plain = begin(plain, "plain", &plain_stop);
+
+    // Both ways in, for clients and for brokers.
+    let folder = tempfile::tempdir().unwrap();
+    let secret = folder.path().join("secret");
+    std::fs::write(&secret, cluster_secret::line([1; 4], &[7; 32])).unwrap();
+    let (key, trust) = (store("java.p12"), store("trust.jks"));
+    let both = [
+        ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL,CONTROLLER:SSL"),
+        ("ssl.keystore.location", key.to_str().unwrap()),
+        ("ssl.keystore.password", "geheim"),
+        ("ssl.truststore.location", trust.to_str().unwrap()),
+        ("ssl.truststore.password", "geheim"),
+        ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
+        (
+            "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config",
+            "x.ScramLoginModule required user_ann=\"geheim\";",
+        ),
+        ("ottla.cluster.secret.file", secret.to_str().unwrap()),
+        ("ottla.cluster.secret.required", "false"),
+    ];
+    roll(&mut cluster, &both, |before| format!("{before},SASL_SSL://127.0.0.1:0")).await;
+
+    // Clients change over one by one.
+    let secured = (1..=3).map(|node| cluster.listener_of(node, "SASL_SSL").unwrap().to_owned());
+    let mut options = ClientOptions::to(secured);
+    options.entry = Some(Arc::new(Ann::new()));
+    let secured = begin(options.clone(), "secured", &stop);
+    plain_stop.store(true, Ordering::Relaxed);
+    let mut written = plain.join().unwrap();
+
+    // Nothing else is left.
+    let only =
+        [("security.inter.broker.protocol", "SASL_SSL"), ("ottla.cluster.secret.required", "true")];
+    let without_plain = |before: &str| {
+        let kept = before.split(',').filter(|of| !of.starts_with("PLAINTEXT:"));
+        kept.collect::<Vec<_>>().join(",")
+    };
+    roll(&mut cluster, &only, without_plain).await;
+    stop.store(true, Ordering::Relaxed);
+    written.extend(secured.join().unwrap());
+    assert!(cluster.listener_of(1, "PLAINTEXT").is_none());
+
+    let found = read(options, written.len()).await;
+    let wrong: Vec<_> = written.iter().filter(|value| found.get(*value) != Some(&1)).collect();
+    assert!(wrong.is_empty(), "lost or there twice, of {}: {wrong:?}", written.len());
+}

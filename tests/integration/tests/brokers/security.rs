@@ -1,0 +1,491 @@
+//! Users of a broker that asks who they are: passwords, rights, certificates.
+//!
+//! Owns: the way from an administrator who makes a user to what that user may do. Never: every API's rights
+//! (`ottla_rights` has that table), or the mechanisms' messages.
+
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::produce_request::TopicProduceData;
+use kafka_protocol::messages::{
+    AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest,
+    CreateTopicsRequest, MetadataRequest, ProduceRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest, TopicName,
+};
+use kafka_protocol::protocol::StrBytes;
+use ottla_broker::{Broker, BrokerOptions, Storage, host::Host};
+use ottla_config::loader::{self, Sources};
+use ottla_config::security::{ClientAuth, StoreConfig, StoreFormat, TlsConfig};
+use ottla_differential::scenario::rights;
+use ottla_differential::schema::Schemas;
+use ottla_gate::tls::{HostCheck, TlsClient};
+use ottla_gate::{Knock, Stream};
+use ottla_harness::TestCluster;
+use ottla_integration::typed::ask;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_security::acl::{Operation, PatternKind, Permission, ResourceKind};
+use ottla_security::cluster_secret;
+use ottla_security::sasl::Mechanism;
+use ottla_security::sasl::client::Login;
+use ottla_security::sasl::scram::ScramHash;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+const SCRAM: Mechanism = Mechanism::Scram(ScramHash::Sha256);
+
+async fn start(settings: &[&str]) -> Broker {
+    start_on(Storage::Memory, settings).await
+}
+
+async fn start_on(storage: Storage, settings: &[&str]) -> Broker {
+    let own = ["ottla.http.listener=", "offsets.topic.num.partitions=1"];
+    let settings = own.iter().chain(settings).map(|text| (*text).to_owned()).collect();
+    let config = loader::load(&Sources { settings, ..Sources::default() }).unwrap().layers();
+    let host = Host::System;
+    let options = BrokerOptions { config, storage, seed: Some(1), clock: None, host };
+    Broker::start(options).await.unwrap()
+}
+
+async fn enter(broker: &Broker, knock: &Knock) -> std::io::Result<Stream> {
+    let socket = TcpStream::connect(broker.listeners()[0].1).await?;
+    knock.enter("localhost", Stream::Tcp(socket)).await
+}
+
+fn as_user(mechanism: Mechanism, user: &str, password: &str) -> Knock {
+    let (user, secret) = (user.to_owned(), password.to_owned());
+    Knock { tls: None, login: Some(Login { mechanism, user, secret, is_delegated: false }) }
+}
+
+fn topic(name: &'static str) -> TopicName {
+    TopicName(StrBytes::from_static_str(name))
+}
+
+/// The code of the topic `orders` in an answer to whoever asks.
+async fn orders(stream: &mut Stream) -> ErrorCode {
+    let asked = MetadataRequestTopic::default().with_name(Some(topic("orders")));
+    let request = MetadataRequest::default().with_topics(Some(vec![asked]));
+    let answer = ask(stream, 9, &request).await;
+    ErrorCode::from_code(answer.topics[0].error_code)
+}
+
+fn password(user: &'static str, password: &str) -> AlterUserScramCredentialsRequest {
+    let hash = ScramHash::Sha256;
+    let salted = hash.salted(password, b"salt", NonZeroU32::new(4096).unwrap());
+    let upsertion = ScramCredentialUpsertion::default()
+        .with_name(StrBytes::from_static_str(user))
+        .with_mechanism(hash.id())
+        .with_iterations(4096)
+        .with_salt(Bytes::from_static(b"salt"))
+        .with_salted_password(salted.into());
+    AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion])
+}
+
+fn allow(user: &'static str, operation: Operation) -> CreateAclsRequest {
+    let creation = AclCreation::default()
+        .with_resource_type(ResourceKind::Topic.id())
+        .with_resource_name(StrBytes::from_static_str("ord"))
+        .with_resource_pattern_type(PatternKind::Prefixed.id())
+        .with_principal(StrBytes::from_static_str(user))
+        .with_host(StrBytes::from_static_str("*"))
+        .with_operation(operation.id())
+        .with_permission_type(Permission::Allow.id());
+    CreateAclsRequest::default().with_creations(vec![creation])
+}
+
+#[tokio::test]
+async fn an_administrator_makes_a_user_and_gives_it_a_right() {
+    let broker = start(&[
+        "listeners=SASL_PLAINTEXT://127.0.0.1:0",
+        "security.inter.broker.protocol=SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256",
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config=x.PlainLoginModule required \
+         user_admin=\"geheim\";",
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users=User:admin",
+    ])
+    .await;
+    assert!(enter(&broker, &as_user(Mechanism::Plain, "admin", "falsch")).await.is_err());
+    assert!(enter(&broker, &as_user(SCRAM, "ann", "anders")).await.is_err(), "nobody made her");
+    let mut admin = enter(&broker, &as_user(Mechanism::Plain, "admin", "geheim")).await.unwrap();
+    let made = ask(&mut admin, 0, &password("ann", "anders")).await;
+    assert_eq!(made.results[0].error_code, 0);
+    let create = CreatableTopic::default()
+        .with_name(topic("orders"))
+        .with_num_partitions(1)
+        .with_replication_factor(1);
+    let create = CreateTopicsRequest::default().with_topics(vec![create]).with_timeout_ms(9_000);
+    assert_eq!(ask(&mut admin, 5, &create).await.topics[0].error_code, 0);
+
+    let mut ann = enter(&broker, &as_user(SCRAM, "ann", "anders")).await.unwrap();
+    assert_eq!(orders(&mut ann).await, ErrorCode::TopicAuthorizationFailed);
+    let own = ask(&mut ann, 2, &allow("User:ann", Operation::All)).await;
+    assert_eq!(own.results[0].error_code, ErrorCode::ClusterAuthorizationFailed.code());
+    let given = ask(&mut admin, 2, &allow("User:ann", Operation::Read)).await;
+    assert_eq!(given.results[0].error_code, 0);
+    assert_eq!(orders(&mut ann).await, ErrorCode::None, "the same connection has the new right");
+    let denied = ask(&mut ann, 5, &create).await;
+    assert_eq!(denied.topics[0].error_code, ErrorCode::TopicAuthorizationFailed.code());
+    broker.shutdown().await;
+}
+
+fn store(name: &str) -> PathBuf {
+    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/../../broker/security/src/stores/files");
+    Path::new(files).join(name)
+}
+
+fn client(key: Option<&str>) -> Knock {
+    let file = |name: &str| StoreConfig::File {
+        path: store(name),
+        format: StoreFormat::Pem,
+        password: None,
+    };
+    let config = TlsConfig {
+        key_store: key.map(file),
+        key_password: None,
+        trust_store: Some(file("ca.pem")),
+        client_auth: ClientAuth::None,
+        protocols: vec!["TLSv1.3".to_owned()],
+        cipher_suites: Vec::new(),
+        trusts_chain: false,
+        mapping_rules: "DEFAULT".to_owned(),
+    };
+    Knock { tls: Some(TlsClient::new(&config, HostCheck::Strict).unwrap()), login: None }
+}
+
+#[tokio::test]
+async fn a_certificate_is_who_somebody_is() {
+    let location = |key: &str, name: &str| format!("{key}.location={}", store(name).display());
+    let (key, trust) =
+        (location("ssl.keystore", "java.p12"), location("ssl.truststore", "trust.jks"));
+    let broker = start(&[
+        "listeners=SSL://127.0.0.1:0",
+        "auto.create.topics.enable=false",
+        "security.inter.broker.protocol=SSL",
+        &key,
+        "ssl.keystore.password=geheim",
+        &trust,
+        "ssl.truststore.password=geheim",
+        "ssl.client.auth=requested",
+        "ssl.principal.mapping.rules=RULE:^CN=(.*?),.*$/$1/",
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users=User:broker",
+    ])
+    .await;
+    let mut known = enter(&broker, &client(Some("plain.pem"))).await.unwrap();
+    let mut unknown = enter(&broker, &client(None)).await.unwrap();
+    assert_eq!(orders(&mut known).await, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(orders(&mut unknown).await, ErrorCode::TopicAuthorizationFailed);
+    broker.shutdown().await;
+}
+
+/// What a stranger gets who speaks as a broker does: nothing.
+async fn answer_to_stranger(address: &str) -> Vec<u8> {
+    let mut socket = TcpStream::connect(address).await.unwrap();
+    socket.write_all(b"OTTLAPR1\0\0\0\x01").await.unwrap();
+    let mut answer = Vec::new();
+    // Cut off, by whichever way.
+    let _cut = socket.read_to_end(&mut answer).await;
+    answer
+}
+
+#[tokio::test]
+async fn brokers_prove_to_each_other_who_they_are() {
+    let location = |name: &str| store(name).display().to_string();
+    let cluster = TestCluster::builder()
+        .brokers(3)
+        .config("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_SSL")
+        .config("listener.name.controller.ssl.keystore.location", &location("java.p12"))
+        .config("listener.name.controller.ssl.keystore.password", "geheim")
+        .config("listener.name.controller.ssl.truststore.location", &location("trust.jks"))
+        .config("listener.name.controller.ssl.truststore.password", "geheim")
+        .config("listener.name.controller.sasl.enabled.mechanisms", "SCRAM-SHA-256")
+        .config("sasl.mechanism.controller.protocol", "SCRAM-SHA-256")
+        .config(
+            "listener.name.controller.scram-sha-256.sasl.jaas.config",
+            "x.ScramLoginModule required username=\"broker\" password=\"geheim\";",
+        )
+        .topic_with("orders", |topic| topic.replicas(3))
+        .start()
+        .await
+        .unwrap();
+    assert_eq!(cluster.produce("orders", 0, &[(b"", b"one")]).await.unwrap(), 0);
+    assert_eq!(cluster.records("orders").await.unwrap().len(), 1);
+    let voters = cluster.config_of(1, "controller.quorum.voters").unwrap();
+    let (_, address) = voters.split(',').next().unwrap().split_once('@').unwrap();
+    let answer = answer_to_stranger(address).await;
+    // An alert of TLS.
+    assert!(answer.is_empty() || answer[0] == 0x15, "{answer:?}");
+}
+
+#[tokio::test]
+async fn a_shared_secret_is_all_that_brokers_need() {
+    let folder = tempfile::tempdir().unwrap();
+    let secret = folder.path().join("secret");
+    std::fs::write(&secret, cluster_secret::line([1; 4], &[7; 32])).unwrap();
+    let cluster = TestCluster::builder()
+        .brokers(3)
+        .config("ottla.cluster.secret.file", secret.to_str().unwrap())
+        // Whoever knows the secret is a broker; nobody has to name them.
+        .config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .config("allow.everyone.if.no.acl.found", "true")
+        .topic_with("orders", |topic| topic.replicas(3))
+        .start()
+        .await
+        .unwrap();
+    assert_eq!(cluster.produce("orders", 0, &[(b"", b"one")]).await.unwrap(), 0);
+    let voters = cluster.config_of(1, "controller.quorum.voters").unwrap();
+    let (_, address) = voters.split(',').next().unwrap().split_once('@').unwrap();
+    assert_eq!(answer_to_stranger(address).await, b"");
+    let other = as_user(Mechanism::Scram(ScramHash::Sha512), "brokers-01010101", "geheim");
+    let socket = TcpStream::connect(address).await.unwrap();
+    assert!(other.enter("localhost", Stream::Tcp(socket)).await.is_err(), "it has the name alone");
+}
+
+#[tokio::test]
+async fn a_proof_that_fails_ends_the_connection() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("audit.jsonl");
+    let broker = start(&[
+        "listeners=SASL_PLAINTEXT://127.0.0.1:0",
+        "security.inter.broker.protocol=SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms=PLAIN",
+        ADMIN,
+        "connections.max.reauth.ms=600000",
+        "connection.failed.authentication.delay.ms=50",
+        &format!("ottla.audit.log=file:{}", path.display()),
+    ])
+    .await;
+    let mut ann = enter(&broker, &as_user(Mechanism::Plain, "ann", "anders")).await.unwrap();
+    let hello = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
+    let word = |text: &'static str| SaslAuthenticateRequest::default().with_auth_bytes(text.into());
+    assert_eq!(ask(&mut ann, 1, &hello).await.error_code, 0);
+    assert_eq!(ask(&mut ann, 2, &word("\0ann\0anders")).await.error_code, 0, "it goes on");
+    assert_eq!(ask(&mut ann, 1, &hello).await.error_code, 0);
+    let began = Instant::now();
+    let refused = ask(&mut ann, 2, &word("\0admin\0falsch")).await;
+    assert_eq!(refused.error_code, ErrorCode::SaslAuthenticationFailed.code());
+    assert!(began.elapsed() >= Duration::from_millis(50), "whoever guesses waits");
+    assert_eq!(ann.read(&mut [0; 1]).await.unwrap(), 0, "nobody tries passwords on it");
+    broker.shutdown().await;
+    let text = std::fs::read_to_string(&path).unwrap();
+    let refused = text.lines().filter(|line| line.contains(r#""event":"login","allowed":false"#));
+    assert_eq!(refused.count(), 1, "{text}");
+}
+
+/// A node whose clients need the password of `admin`, and that says nothing of how brokers know each other.
+async fn secured(node: u16, folder: &Path, controller: &str, more: &[&str]) -> Broker {
+    let own = match node {
+        1 => controller,
+        _ => "127.0.0.1:0",
+    };
+    let settings = [
+        format!("node.id={node}"),
+        format!("log.dirs={}/{node}", folder.display()),
+        format!("listeners=SASL_PLAINTEXT://127.0.0.1:0,CONTROLLER://{own}"),
+        format!("controller.quorum.bootstrap.servers={controller}"),
+        format!("process.roles={}", if node == 1 { "broker,controller" } else { "broker" }),
+        "controller.listener.names=CONTROLLER".to_owned(),
+        "security.inter.broker.protocol=SASL_PLAINTEXT".to_owned(),
+        "sasl.enabled.mechanisms=PLAIN".to_owned(),
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned(),
+    ];
+    let settings: Vec<&str> =
+        settings.iter().map(String::as_str).chain(more.iter().copied()).collect();
+    start_on(Storage::Disk, &settings).await
+}
+
+const ADMIN: &str = "listener.name.sasl_plaintext.plain.sasl.jaas.config=x.PlainLoginModule required \
+                     user_admin=\"geheim\" user_ann=\"anders\";";
+const SUPER: &str = "super.users=User:admin";
+
+fn free_address() -> String {
+    let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    socket.local_addr().unwrap().to_string()
+}
+
+/// Whether somebody comes in as a broker who has this account in the settings.
+async fn is_broker_by(address: &str, user: &str, password: &str) -> bool {
+    let line = cluster_secret::line_of_account(user, password);
+    let (name, secret) = line.trim().split_once(':').unwrap();
+    let knock = as_user(Mechanism::Scram(ScramHash::Sha512), name, secret);
+    let socket = TcpStream::connect(address).await.unwrap();
+    knock.enter("localhost", Stream::Tcp(socket)).await.is_ok()
+}
+
+/// Whether a client is answered that has no password.
+async fn answers_anybody(address: &str) -> bool {
+    let mut socket = TcpStream::connect(address).await.unwrap();
+    // ApiVersions, version 0.
+    socket.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 255, 255]).await.unwrap();
+    let mut answer = [0; 8];
+    socket.read_exact(&mut answer).await.is_ok_and(|_| answer[4..] == [0, 0, 0, 7])
+}
+
+#[tokio::test]
+async fn a_new_cluster_whose_clients_need_passwords_is_closed_to_strangers() {
+    let (folder, controller) = (tempfile::tempdir().unwrap(), free_address());
+    let first = secured(1, folder.path(), &controller, &[ADMIN, SUPER]).await;
+    assert_eq!(answer_to_stranger(&controller).await, b"");
+    assert!(!answers_anybody(&controller).await);
+    assert!(is_broker_by(&controller, "admin", "geheim").await);
+    assert!(!is_broker_by(&controller, "admin", "own").await);
+    assert!(!is_broker_by(&controller, "ann", "anders").await, "she may not do everything");
+    let second = secured(2, folder.path(), &controller, &[ADMIN, SUPER]).await;
+    assert_eq!(second.cluster_id(), first.cluster_id());
+    // The second one has heard that the cluster is closed.
+    let (_, address) = &second.listeners()[1];
+    assert!(!answers_anybody(&address.to_string()).await);
+    second.shutdown().await;
+    first.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_cluster_that_began_open_stays_so_until_somebody_closes_it() {
+    let (folder, controller) = (tempfile::tempdir().unwrap(), free_address());
+    let start = async |more: &[&str]| secured(1, folder.path(), &controller, more).await;
+    // As older releases formed it: nobody had to prove anything.
+    start(&[ADMIN, "super.users=User:admin;User:ANONYMOUS"]).await.shutdown().await;
+    let first = start(&[ADMIN, SUPER]).await;
+    assert!(answers_anybody(&controller).await);
+    let own = "listener.name.sasl_plaintext.plain.sasl.jaas.config=x.PlainLoginModule required \
+               user_admin=\"own\";";
+    let second = secured(2, folder.path(), &controller, &[own, SUPER]).await;
+    assert_eq!(second.cluster_id(), first.cluster_id(), "brokers that ran go on");
+    second.shutdown().await;
+    first.shutdown().await;
+    for closing in [&["ottla.cluster.secret.required=true"][..], &[]] {
+        let first = start(&[&[ADMIN, SUPER], closing].concat()).await;
+        assert!(!answers_anybody(&controller).await, "it stays closed without the line, too");
+        assert!(is_broker_by(&controller, "admin", "geheim").await);
+        first.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn the_audit_log_says_who_did_what_and_who_was_not_let_in() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("audit.jsonl");
+    let broker = start(&[
+        "listeners=SASL_PLAINTEXT://127.0.0.1:0",
+        "security.inter.broker.protocol=SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms=PLAIN",
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config=x.PlainLoginModule required \
+         user_admin=\"geheim\" user_ann=\"anders\";",
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users=User:admin",
+        &format!("ottla.audit.log=file:{}", path.display()),
+    ])
+    .await;
+    assert!(enter(&broker, &as_user(Mechanism::Plain, "admin", "falsch")).await.is_err());
+    let mut admin = enter(&broker, &as_user(Mechanism::Plain, "admin", "geheim")).await.unwrap();
+    let create = CreatableTopic::default().with_name(topic("orders")).with_num_partitions(1);
+    let create = create.with_replication_factor(1);
+    let create = CreateTopicsRequest::default().with_topics(vec![create]).with_timeout_ms(9_000);
+    ask(&mut admin, 5, &create).await;
+    let mut ann = enter(&broker, &as_user(Mechanism::Plain, "ann", "anders")).await.unwrap();
+    ask(&mut ann, 5, &create).await;
+    ask(&mut ann, 5, &create).await;
+    drop((admin, ann));
+    broker.shutdown().await;
+    let text = std::fs::read_to_string(&path).unwrap();
+    assert!(!["geheim", "anders", "falsch"].iter().any(|secret| text.contains(secret)), "{text}");
+    let said = text.lines().map(|line| {
+        let of: Value = serde_json::from_str(line).unwrap();
+        let parts = ["event", "principal", "operation", "resource", "allowed"];
+        parts.map(|part| of[part].to_string().replace('"', "")).join(" ")
+    });
+    let said: Vec<String> = said.collect();
+    let count = |wanted: &str| said.iter().filter(|line| *line == wanted).count();
+    assert_eq!(count("login null null null false"), 1, "{said:?}");
+    assert_eq!(count("login User:ann null null true"), 1, "{said:?}");
+    assert_eq!(count("access User:admin CREATE CLUSTER true"), 1, "{said:?}");
+    assert_eq!(count("access User:ann CREATE TOPIC false"), 2, "every attempt: {said:?}");
+}
+
+#[tokio::test]
+async fn the_audit_log_may_be_a_topic_of_the_cluster() {
+    let cluster = TestCluster::builder()
+        .brokers(3)
+        .config("ottla.audit.log", "topic:audit")
+        .config("auto.create.topics.enable", "false")
+        .topic_with("orders", |topic| topic.replicas(3))
+        .start()
+        .await
+        .unwrap();
+    cluster.produce("orders", 0, &[(b"", b"one")]).await.unwrap();
+    let deadline = Instant::now() + Duration::from_secs(30);
+    loop {
+        let records = cluster.records("audit").await.unwrap_or_default();
+        let values = records.iter().filter_map(|record| record.value.as_deref());
+        let lines = values.map(|value| serde_json::from_slice::<Value>(value).unwrap());
+        let is_written = |line: Value| line["operation"] == "WRITE" && line["name"] == "orders";
+        if lines.into_iter().any(is_written) {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{} records", records.len());
+        // Paces a poll of the cluster.
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// `tests/differential` compares what a real Kafka answers to whom.
+#[test]
+fn every_api_is_asked_with_and_without_rights() {
+    const API_VERSIONS: i16 = 18;
+    let cluster = TestCluster::builder().start_blocking().unwrap();
+    let told = ottla_integration::ask(cluster.bootstrap(), API_VERSIONS, 0, &json!({}));
+    for served in told["ApiKeys"].as_array().unwrap() {
+        let key = served["ApiKey"].as_i64().unwrap().try_into().unwrap();
+        let name = &Schemas::get().request(key).name;
+        assert!(rights::covers(name), "{name} has no row in tests/differential's table of rights");
+    }
+}
+
+/// A limit for every client id that has none of its own.
+fn limit(key: &'static str, value: f64) -> AlterClientQuotasRequest {
+    let entity = EntityData::default()
+        .with_entity_type(StrBytes::from_static_str("client-id"))
+        .with_entity_name(None);
+    let op = OpData::default().with_key(StrBytes::from_static_str(key)).with_value(value);
+    let entry = EntryData::default().with_entity(vec![entity]).with_ops(vec![op]);
+    AlterClientQuotasRequest::default().with_entries(vec![entry])
+}
+
+#[tokio::test]
+async fn who_uses_more_than_its_quota_waits() {
+    let broker = start(&["listeners=PLAINTEXT://127.0.0.1:0"]).await;
+    let mut client = enter(&broker, &Knock::default()).await.unwrap();
+    let answer = ask(&mut client, 1, &limit("producer_byte_rate", 1_000.0)).await;
+    assert_eq!(answer.entries[0].error_code, 0);
+    // 11 000 bytes are 1100 in each of ten seconds: one second too much.
+    let long = TopicName(StrBytes::from_string("x".repeat(11_000)));
+    let data = TopicProduceData::default().with_name(long);
+    let produce = ProduceRequest::default().with_acks(1).with_topic_data(vec![data]);
+    let began = Instant::now();
+    let told = ask(&mut client, 9, &produce).await.throttle_time_ms;
+    assert!((1_000..2_000).contains(&told), "{told}");
+    assert!(began.elapsed() < Duration::from_millis(900), "the answer itself does not wait");
+    orders(&mut client).await;
+    assert!(began.elapsed() >= Duration::from_millis(900), "the next request does");
+
+    let answer = ask(&mut client, 1, &limit("controller_mutation_rate", 0.1)).await;
+    assert_eq!(answer.entries[0].error_code, 0);
+    for code in [ErrorCode::None, ErrorCode::ThrottlingQuotaExceeded] {
+        let create = CreatableTopic::default()
+            .with_name(topic(if code == ErrorCode::None { "one" } else { "two" }))
+            .with_num_partitions(3)
+            .with_replication_factor(1);
+        let create =
+            CreateTopicsRequest::default().with_topics(vec![create]).with_timeout_ms(9_000);
+        assert_eq!(ask(&mut client, 7, &create).await.topics[0].error_code, code.code());
+    }
+    broker.shutdown().await;
+}

@@ -1,0 +1,311 @@
+//! Transactions as the partitions have them: what their markers end, and what readers of committed records see.
+//!
+//! Owns: markers and reads over sockets. Never: a transaction's coordinator; nobody verifies here.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_differential::batch::Batch;
+use ottla_harness::{Builder, TestCluster};
+use ottla_integration::http::{get, value};
+use ottla_integration::{Client, ask, logged, until};
+use ottla_storage::fs::SimFileSystem;
+use ottla_storage::fs::sim::SimOptions;
+use serde_json::{Value, json};
+
+const PRODUCE: i16 = 0;
+const FETCH: i16 = 1;
+const LIST_OFFSETS: i16 = 2;
+const DELETE_RECORDS: i16 = 21;
+const WRITE_TXN_MARKERS: i16 = 27;
+const ALTER_REPLICA_LOG_DIRS: i16 = 34;
+const DESCRIBE_LOG_DIRS: i16 = 35;
+const ALTER_REASSIGNMENTS: i16 = 45;
+const DESCRIBE_PRODUCERS: i16 = 61;
+
+const NONE: i64 = 0;
+const UNKNOWN_TOPIC_OR_PARTITION: i64 = 3;
+const NOT_LEADER_OR_FOLLOWER: i64 = 6;
+const INVALID_PRODUCER_EPOCH: i64 = 47;
+const TRANSACTION_COORDINATOR_FENCED: i64 = 52;
+const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i64 = 53;
+
+const TRANSACTIONAL: i16 = 0x10;
+const COMMITTED: i8 = 1;
+
+fn unverified() -> Builder {
+    TestCluster::builder().config("transaction.partition.verification.enable", "false")
+}
+
+/// Two records of a producer within a transaction.
+fn produce(address: &str, id: Option<&str>, (producer, epoch, sequence): (i64, i16, i32)) -> i64 {
+    let batch = Batch::of(2).with(|batch| {
+        batch.producer = (producer, epoch, sequence);
+        batch.attributes = TRANSACTIONAL;
+    });
+    let body = json!({
+        "TransactionalId": id, "Acks": -1, "TimeoutMs": 20_000,
+        "TopicData": [{"Name": "t", "PartitionData": [{"Index": 0, "Records": batch.hex()}]}],
+    });
+    let answer = ask(address, PRODUCE, 9, &body);
+    answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"].as_i64().unwrap()
+}
+
+#[derive(Clone, Copy)]
+struct Marker {
+    producer: i64,
+    epoch: i16,
+    commit: bool,
+    coordinator: i32,
+    version: i8,
+}
+
+impl Marker {
+    const fn commit(producer: i64, epoch: i16) -> Self {
+        Self { producer, epoch, commit: true, coordinator: 3, version: 0 }
+    }
+
+    const fn abort(producer: i64, epoch: i16) -> Self {
+        Self { commit: false, ..Self::commit(producer, epoch) }
+    }
+
+    fn write_to(self, address: &str, topic: &str) -> i64 {
+        let version = if self.version > 0 { 2 } else { 1 };
+        let mut marker = json!({
+            "ProducerId": self.producer, "ProducerEpoch": self.epoch,
+            "TransactionResult": self.commit, "CoordinatorEpoch": self.coordinator,
+            "Topics": [{"Name": topic, "PartitionIndexes": [0]}],
+        });
+        if version == 2 {
+            marker["TransactionVersion"] = json!(self.version);
+        }
+        let answer = ask(address, WRITE_TXN_MARKERS, version, &json!({"Markers": [marker]}));
+        let told = &answer["Markers"][0];
+        assert_eq!(told["ProducerId"], self.producer);
+        told["Topics"][0]["Partitions"][0]["ErrorCode"].as_i64().unwrap()
+    }
+
+    fn write(self, address: &str) -> i64 {
+        self.write_to(address, "t")
+    }
+}
+
+/// The end of what readers of committed records see.
+fn last_stable(address: &str) -> i64 {
+    let body = json!({
+        "ReplicaId": -1, "IsolationLevel": COMMITTED,
+        "Topics": [{"Name": "t", "Partitions": [{
+            "PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": -1,
+        }]}],
+    });
+    let answer = ask(address, LIST_OFFSETS, 5, &body);
+    answer["Topics"][0]["Partitions"][0]["Offset"].as_i64().unwrap()
+}
+
+fn fetch(address: &str, from: i64) -> Value {
+    let answer = ask(address, FETCH, 10, &fetching(from, 0, 1));
+    answer["Responses"][0]["Partitions"][0].clone()
+}
+
+fn fetching(from: i64, wait_ms: i32, bytes_min: i32) -> Value {
+    json!({
+        "ReplicaId": -1, "MaxWaitMs": wait_ms, "MinBytes": bytes_min, "MaxBytes": 1_000_000,
+        "IsolationLevel": COMMITTED, "SessionId": 0, "SessionEpoch": -1,
+        "ForgottenTopicsData": [],
+        "Topics": [{"Topic": "t", "Partitions": [{
+            "Partition": 0, "CurrentLeaderEpoch": -1, "FetchOffset": from, "LogStartOffset": -1,
+            "PartitionMaxBytes": 1_000_000,
+        }]}],
+    })
+}
+
+/// Producer and first offset of each aborted transaction that a reader from `from` on is told of.
+fn aborted(address: &str, from: i64) -> Vec<(i64, i64)> {
+    let told = fetch(address, from);
+    let list = told["AbortedTransactions"].as_array().cloned().unwrap_or_default();
+    let of = |it: &Value, field: &str| it[field].as_i64().unwrap();
+    list.iter().map(|it| (of(it, "ProducerId"), of(it, "FirstOffset"))).collect()
+}
+
+/// Epoch, coordinator's epoch and where the open transaction began.
+fn described(address: &str, producer: i64) -> (i64, i64, i64) {
+    let body = json!({"Topics": [{"Name": "t", "PartitionIndexes": [0]}]});
+    let answer = ask(address, DESCRIBE_PRODUCERS, 0, &body);
+    let producers = &answer["Topics"][0]["Partitions"][0]["ActiveProducers"];
+    let found = producers.as_array().unwrap().iter().find(|it| it["ProducerId"] == producer);
+    let of = |field: &str| found.unwrap()[field].as_i64().unwrap();
+    (of("ProducerEpoch"), of("CoordinatorEpoch"), of("CurrentTxnStartOffset"))
+}
+
+#[test]
+fn markers_end_transactions_and_show_them() {
+    let cluster = unverified().topic("t", 1).start_blocking().unwrap();
+    let at = cluster.bootstrap();
+    assert_eq!(produce(at, None, (7, 0, 0)), TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+    assert_eq!(produce(at, Some("x"), (7, 0, 0)), NONE);
+    assert_eq!((last_stable(at), fetch(at, 0)["Records"].clone()), (0, json!("")));
+    assert_eq!(described(at, 7), (0, -1, 0));
+    assert_eq!(Marker::commit(7, 0).write(at), NONE);
+    assert_eq!((last_stable(at), aborted(at, 0)), (3, vec![]));
+    assert_eq!(described(at, 7), (0, 3, -1));
+    // Another one, which comes to nothing.
+    assert_eq!(produce(at, Some("x"), (7, 0, 2)), NONE);
+    assert_eq!(Marker::abort(7, 0).write(at), NONE);
+    assert_eq!((last_stable(at), aborted(at, 0)), (6, vec![(7, 3)]));
+    assert_eq!(Marker::abort(7, 0).write(at), NONE, "it may come again");
+    assert_eq!((last_stable(at), aborted(at, 0)), (7, vec![(7, 3)]));
+}
+
+/// A marker has 78 bytes, and frees more.
+#[test]
+fn a_reader_that_waits_for_more_than_a_marker_hears_of_it() {
+    let cluster = unverified().topic("t", 1).start_blocking().unwrap();
+    let at = cluster.bootstrap();
+    let mut reader = Client::open(at);
+    let began = Instant::now();
+    let asked = reader.send(FETCH, 10, &fetching(0, 15_000, 100));
+    assert_eq!(produce(at, Some("x"), (7, 0, 0)), NONE);
+    assert_eq!(Marker::commit(7, 0).write(at), NONE);
+    let answer = reader.receive(FETCH, 10, asked);
+    assert_ne!(answer["Responses"][0]["Partitions"][0]["Records"], json!(""));
+    assert!(began.elapsed() < Duration::from_secs(14), "{:?}", began.elapsed());
+}
+
+#[test]
+fn what_is_fenced_ends_nothing() {
+    let cluster = unverified().topic("t", 1).start_blocking().unwrap();
+    let at = cluster.bootstrap();
+    assert_eq!(Marker::commit(7, 0).write_to(at, "none"), UNKNOWN_TOPIC_OR_PARTITION);
+    assert_eq!(produce(at, Some("x"), (7, 2, 0)), NONE);
+    assert_eq!(Marker::commit(7, 1).write(at), INVALID_PRODUCER_EPOCH);
+    let own = |epoch| Marker { version: 2, ..Marker::commit(7, epoch) };
+    assert_eq!(own(2).write(at), INVALID_PRODUCER_EPOCH, "of the transaction before");
+    assert_eq!(last_stable(at), 0);
+    assert_eq!((own(3).write(at), own(3).write(at)), (NONE, NONE));
+    assert_eq!(produce(at, Some("x"), (7, 3, 0)), NONE);
+    let old = Marker { coordinator: 2, ..Marker::abort(7, 3) };
+    assert_eq!(old.write(at), TRANSACTION_COORDINATOR_FENCED);
+    assert_eq!(last_stable(at), 4);
+}
+
+#[test]
+fn a_transaction_whose_beginning_is_deleted_holds_back_what_is_left() {
+    let cluster = unverified().topic("t", 1).start_blocking().unwrap();
+    let at = cluster.bootstrap();
+    assert_eq!(produce(at, Some("x"), (7, 0, 0)), NONE);
+    assert_eq!(produce(at, Some("x"), (7, 0, 2)), NONE);
+    let body = json!({"TimeoutMs": 20_000, "Topics": [{"Name": "t", "Partitions": [
+        {"PartitionIndex": 0, "Offset": 2},
+    ]}]});
+    assert_eq!(ask(at, DELETE_RECORDS, 2, &body)["Topics"][0]["Partitions"][0]["ErrorCode"], NONE);
+    assert_eq!(last_stable(at), 2, "no reader is sent to where there is nothing");
+    assert_eq!(Marker::abort(7, 0).write(at), NONE);
+    assert_eq!((last_stable(at), aborted(at, 2)), (5, vec![(7, 0)]));
+}
+
+#[tokio::test]
+async fn an_election_changes_nothing_of_what_readers_see() {
+    logged();
+    let builder = unverified().brokers(3).topic_with("t", |topic| topic.replicas(3));
+    let mut cluster = builder.start().await.unwrap();
+    let leader = cluster.leader("t", 0).await.unwrap();
+    let at = cluster.address_of(leader).to_owned();
+    assert_eq!(produce(&at, Some("x"), (7, 0, 0)), NONE);
+    assert_eq!(Marker::abort(7, 0).write(&at), NONE);
+    assert_eq!(produce(&at, Some("y"), (8, 0, 0)), NONE);
+    let follower = cluster.address_of(leader % 3 + 1).to_owned();
+    assert_eq!(Marker::abort(8, 0).write(&follower), NOT_LEADER_OR_FOLLOWER);
+    cluster.kill(leader);
+    // The others may take it for alive for a moment.
+    let next = loop {
+        match cluster.leader("t", 0).await.unwrap() {
+            same if same == leader => {}
+            next => break next,
+        }
+    };
+    let at = cluster.address_of(next).to_owned();
+    let seen = until("a new leader", || Some(last_stable(&at)).filter(|offset| *offset >= 0));
+    assert_eq!(seen, 3, "the transaction is still open");
+    assert_eq!((described(&at, 8), aborted(&at, 0)), ((0, -1, 3), vec![(7, 0)]));
+    until("its end is committed", || (Marker::abort(8, 0).write(&at) == NONE).then_some(()));
+    assert!(last_stable(&at) >= 6);
+    assert_eq!(aborted(&at, 0), [(7, 0), (8, 3)]);
+}
+
+/// An aborted transaction at 0, and an open one at 3.
+fn begin_two(at: &str) {
+    assert_eq!(produce(at, Some("x"), (7, 0, 0)), NONE);
+    assert_eq!(Marker::abort(7, 0).write(at), NONE);
+    assert_eq!(produce(at, Some("y"), (8, 0, 0)), NONE);
+}
+
+/// Both are as they were, and the open one can be ended.
+fn find_two(at: &str) {
+    assert_eq!((last_stable(at), aborted(at, 0)), (3, vec![(7, 0)]));
+    assert_eq!(described(at, 8), (0, -1, 3));
+    assert_eq!(Marker::abort(8, 0).write(at), NONE);
+    assert_eq!((last_stable(at), aborted(at, 0)), (6, vec![(7, 0), (8, 3)]));
+}
+
+#[test]
+fn a_move_between_directories_takes_transactions_along() {
+    let sim = SimFileSystem::new(5, SimOptions::default());
+    let builder = unverified().file_system(Arc::new(sim), &["/d1", "/d2"]);
+    let cluster = builder.topic("t", 1).start_blocking().unwrap();
+    let at = cluster.bootstrap();
+    begin_two(at);
+    // Where it is, without what is on its way there.
+    let place = || {
+        let all = ask(at, DESCRIBE_LOG_DIRS, 4, &json!({"Topics": null}));
+        let holds = |dir: &&Value| {
+            let topics = dir["Topics"].as_array().unwrap().iter();
+            topics
+                .filter(|it| it["Name"] == "t")
+                .any(|it| it["Partitions"][0]["IsFutureKey"] == false)
+        };
+        let found = all["Results"].as_array().unwrap().iter().find(holds).unwrap();
+        found["LogDir"].as_str().unwrap().to_owned()
+    };
+    let target = if place() == "/d1" { "/d2" } else { "/d1" };
+    let body = json!({"Dirs": [{"Path": target, "Topics": [{"Name": "t", "Partitions": [0]}]}]});
+    let answer = ask(at, ALTER_REPLICA_LOG_DIRS, 2, &body);
+    assert_eq!(answer["Results"][0]["Partitions"][0]["ErrorCode"], NONE);
+    until("the end of the move", || (place() == target).then_some(()));
+    find_two(at);
+}
+
+/// What it gets is a snapshot: the log was kept by one broker alone.
+#[tokio::test]
+async fn a_new_replica_knows_the_transactions_before_its_time() {
+    logged();
+    let builder = unverified().brokers(3).topic_with("t", |topic| topic.replicas(1));
+    let cluster = builder.start().await.unwrap();
+    let first = cluster.leader("t", 0).await.unwrap();
+    begin_two(cluster.address_of(first));
+    let next = first % 3 + 1;
+    let at = cluster.address_of(next).to_owned();
+    let body = json!({"TimeoutMs": 30_000, "Topics": [{
+        "Name": "t", "Partitions": [{"PartitionIndex": 0, "Replicas": [next]}],
+    }]});
+    let answer = ask(&at, ALTER_REASSIGNMENTS, 0, &body);
+    assert_eq!(answer["Responses"][0]["Partitions"][0]["ErrorCode"], NONE, "{answer}");
+    until("the new replica leads", || (last_stable(&at) >= 0).then_some(()));
+    find_two(&at);
+}
+
+/// The records of these tests are an hour old, which no transaction may become.
+#[test]
+fn a_late_transaction_is_counted() {
+    let builder = unverified().config("ottla.http.listener", "127.0.0.1:0");
+    let cluster = builder.topic("t", 2).start_blocking().unwrap();
+    let at = cluster.bootstrap();
+    let late = || {
+        let text = get(cluster.http_address().unwrap(), "/metrics");
+        value(&text, "kafka_server_replicamanager_partitionswithlatetransactionscount")
+    };
+    assert_eq!(late(), Some(0.0));
+    assert_eq!(produce(at, Some("x"), (7, 0, 0)), NONE);
+    assert_eq!(late(), Some(1.0));
+    assert_eq!(Marker::abort(7, 0).write(at), NONE);
+    assert_eq!(late(), Some(0.0));
+}
