@@ -101,7 +101,10 @@ impl FlushJob {
 /// A flush that nobody else sees to.
 #[derive(Debug)]
 #[must_use = "it flushes when it is dropped"]
-pub struct Left(Arc<thread::Shared>);
+pub struct Left {
+    shared: Arc<thread::Shared>,
+    may_wait: bool,
+}
 
 impl Left {
     /// Flushes on the caller's thread where a single log waits on a disk that is quick and at rest, else
@@ -109,12 +112,17 @@ impl Left {
     pub fn flush(self) {
         drop(self);
     }
+
+    /// Leaves it to the flush thread in any case: the caller has more to do meanwhile.
+    pub fn pass_on(mut self) {
+        self.may_wait = false;
+    }
 }
 
 impl Drop for Left {
     /// Whatever becomes of the caller: nobody else would.
     fn drop(&mut self) {
-        self.0.flush_left();
+        self.shared.flush_left(self.may_wait);
     }
 }
 
@@ -176,7 +184,7 @@ impl FlushCoordinator {
             return None;
         };
         let left = target.ticket().take() && shared.leave(Arc::clone(target));
-        left.then(|| Left(Arc::clone(shared)))
+        left.then(|| Left { shared: Arc::clone(shared), may_wait: true })
     }
 
     /// Flushes these logs as few batches, and whatever else waits, and returns when that is done.

@@ -269,18 +269,21 @@ fn clock() -> Arc<dyn Fn() -> MonoTime + Send + Sync> {
     Arc::new(move || MonoTime::from_start(start.elapsed()))
 }
 
+/// Between two looks ever more time passes, so that the disk rests longer than it worked.
+fn quiet() -> Arc<dyn Fn() -> MonoTime + Send + Sync> {
+    let looks = AtomicU64::new(0);
+    Arc::new(move || {
+        let look = looks.fetch_add(1, Ordering::SeqCst);
+        MonoTime::from_start(std::time::Duration::from_nanos(look * look))
+    })
+}
+
 /// With nothing else to do, who asked needs no other thread.
 #[test]
 fn on_a_quiet_disk_what_was_left_is_flushed_here() {
     let (_, fs, root) = simulated(8);
-    // Between two looks ever more time passes, so that the disk rests longer than it worked.
-    let looks = AtomicU64::new(0);
-    let quiet = move || {
-        let look = looks.fetch_add(1, Ordering::SeqCst);
-        MonoTime::from_start(std::time::Duration::from_nanos(look * look))
-    };
     let options = FlushOptions {
-        clock: Some(Arc::new(quiet)),
+        clock: Some(quiet()),
         relief: Some(Arc::new(|| {})),
         ..FlushOptions::default()
     };
@@ -303,6 +306,35 @@ fn on_a_quiet_disk_what_was_left_is_flushed_here() {
         assert_eq!(done.recv(), Ok((end, None)));
         std::thread::yield_now();
     }
+}
+
+#[test]
+fn a_flush_that_is_passed_on_is_the_threads_however_calm_the_disk() {
+    let (_, fs, root) = simulated(10);
+    let by_others = Arc::new(AtomicU64::new(0));
+    let count = Arc::clone(&by_others);
+    let options = FlushOptions {
+        clock: Some(quiet()),
+        relief: Some(Arc::new(|| {})),
+        on_batch: Some(Arc::new(move |_| {
+            let is_other = std::thread::current().name() != Some("flush");
+            count.fetch_add(u64::from(is_other), Ordering::SeqCst);
+        })),
+        ..FlushOptions::default()
+    };
+    let thread = FlushThread::spawn(Arc::clone(&fs), root.clone(), options).unwrap();
+    let (flush, (log, done)) = (thread.coordinator(), Log::new(&*fs, &root.join("log")));
+    let mut passed = 0;
+    while passed < 10 {
+        log.append();
+        if let Some(left) = flush.leave(&target(&log)) {
+            left.pass_on();
+            passed += 1;
+        }
+        done.recv().unwrap();
+        std::thread::yield_now();
+    }
+    assert_eq!(by_others.load(Ordering::SeqCst), 0);
 }
 
 /// Clients whose thread waits for a disk that stands still are served by other threads.
@@ -332,14 +364,9 @@ fn a_thread_that_a_disk_keeps_gets_relief() {
         fn complete(&self, _: FlushJob, _: io::Result<()>) {}
     }
     let (_, fs, root) = simulated(9);
-    let looks = AtomicU64::new(0);
-    let quiet = move || {
-        let look = looks.fetch_add(1, Ordering::SeqCst);
-        MonoTime::from_start(std::time::Duration::from_nanos(look * look))
-    };
     let (relief, relieved) = channel();
     let options = FlushOptions {
-        clock: Some(Arc::new(quiet)),
+        clock: Some(quiet()),
         // Nobody may be kept any more.
         relief: Some(Arc::new(move || {
             let _gone = relief.send(());

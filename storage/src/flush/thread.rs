@@ -143,10 +143,10 @@ impl Shared {
         state.asleep && !state.queue.is_running()
     }
 
-    pub(super) fn flush_left(&self) {
+    pub(super) fn flush_left(&self, may_wait: bool) {
         let now = self.options.clock.as_ref().map(|clock| clock());
         let mut state = self.state.lock();
-        let may_block = self.options.relief.is_some();
+        let may_block = may_wait && self.options.relief.is_some();
         if may_block
             && state.queue.waiting() == 1
             && now.is_some_and(|now| state.is_calm(now))

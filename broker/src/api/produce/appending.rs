@@ -19,6 +19,11 @@ use super::underway::{Acks, Records, Stage, Underway};
 use crate::api::handler::RequestContext;
 use crate::metadata::topics::TopicEntry;
 
+/// To read and check a request of this size takes longer than to wake the flush thread, and the next one is
+/// read while the disk works. A connection that synced by itself would do both in turns, and since the disk
+/// rests meanwhile, it would go on doing so.
+const LARGE_BYTES: usize = 64 << 10;
+
 /// What has to come before the answer.
 pub(super) struct Commits {
     /// What this broker's disk has to do.
@@ -44,8 +49,10 @@ pub(super) fn appended(ctx: &RequestContext, request: &mut Underway) -> Commits 
         }
     }
     // Once all of them stand in their logs.
-    if let Some(left) = sending.left {
-        left.flush();
+    match sending.left {
+        Some(left) if ctx.frame_bytes < LARGE_BYTES => left.flush(),
+        Some(left) => left.pass_on(),
+        None => {}
     }
     commits.flushed.done();
     commits.replicated.done();
