@@ -115,7 +115,7 @@ pub enum Fault {
     Snapshot(String),
     #[error("the request cannot be read: {0}")]
     Unreadable(String),
-    /// What [`super::ControlService`] said.
+    /// What `ControlService` said.
     #[error("{message} (code {code})")]
     Control { code: u16, message: String },
 }

@@ -14,7 +14,7 @@ use crate::primitives::{CodecError, GROUP_BYTES_MIN, WireReader, WireWrite, put_
 pub struct Heartbeat {
     pub wall: Timestamp,
     pub news: Announcements,
-    /// [`super::groups::Groups::begun`] of the sender.
+    /// `Groups::begun` of the sender.
     pub begun: u64,
 }
 

@@ -47,7 +47,7 @@ pub struct PeerInfo {
     pub incarnation: u64,
     /// Its clock when it sent this.
     pub wall: Timestamp,
-    /// The words of [`super::ControlService::card`].
+    /// The words of `ControlService::card`.
     pub card: Bytes,
 }
 
