@@ -137,7 +137,7 @@ pub enum Rhythm {
     /// One host is away for long, and crashes as soon as it is back.
     Absences,
     /// Whoever has written the end of a transaction, or a part of it, loses its power within milliseconds:
-    /// the others may not have it yet.
+    /// one of the others does not get it.
     Ends,
 }
 
@@ -286,6 +286,10 @@ impl Nemesis {
             }
             Some((index, None)) if self.nodes[index].disk.has_noticed() => {
                 self.stalked = Some((index, Some(now + self.random.below(3))));
+                // What is on its way would arrive. With one that lacks it, the host can be elected again.
+                let others = self.nodes.len() - 1;
+                let other = (index + 1 + self.random.below(others as u64) as usize) % (others + 1);
+                self.cut_for(sim, (index, other), now, 3);
             }
             Some((index, Some(at))) if at <= now => {
                 self.stalked = None;
@@ -294,6 +298,13 @@ impl Nemesis {
             }
             _ => {}
         }
+    }
+
+    fn cut_for(&mut self, sim: &Sim<'_>, (a, b): (usize, usize), now: u64, span: u64) {
+        let (a, b) = (self.nodes[a].name.clone(), self.nodes[b].name.clone());
+        self.history.note(format!("{a} and {b} are cut off for {span} ms"));
+        sim.partition(a.clone(), b.clone());
+        self.cuts.push((now + span, a, b));
     }
 
     /// Does what the script says, and writes the next one.
@@ -314,12 +325,7 @@ impl Nemesis {
                 Act::Disks(manner) => {
                     self.nodes.iter().for_each(|node| node.disk.set_manner(manner));
                 }
-                Act::Cut { between: (a, b), span } => {
-                    let (a, b) = (self.nodes[a].name.clone(), self.nodes[b].name.clone());
-                    self.history.note(format!("{a} and {b} are cut off for {span} ms"));
-                    sim.partition(a.clone(), b.clone());
-                    self.cuts.push((now + span, a, b));
-                }
+                Act::Cut { between, span } => self.cut_for(sim, between, now, span),
             }
         }
         let voted = self.watched.filter(|(voter, _)| self.nodes[*voter].disk.has_noticed());

@@ -145,11 +145,7 @@ fn is_found(scenario: &str, bug: &str) {
 }
 
 fn is_found_by(scenario: &str, bug: &str, signs: &[&str]) {
-    is_found_from(1, scenario, bug, signs);
-}
-
-fn is_found_from(first: u64, scenario: &str, bug: &str, signs: &[&str]) {
-    for seed in first..first + 200 {
+    for seed in 1..=200 {
         let output = simulation(&["run", scenario, &seed.to_string(), "--bug", bug]);
         assert_ne!(output.status.code(), Some(2), "{bug} is not known");
         let text = text(&output);
@@ -177,10 +173,10 @@ fn an_aborted_transaction_that_readers_are_not_told_of_is_found() {
     is_found("copies", "short-aborted-list");
 }
 
-/// It takes a leader that crashes between its answer and the next message to the others: the 13th seed has one.
+/// It takes a leader that crashes between its answer and the next message to the others.
 #[test]
 fn a_marker_that_is_acknowledged_before_it_is_durable_is_found() {
-    is_found_from(13, "ends", "early-marker", &["  C"]);
+    is_found_by("ends", "early-marker", &["  C"]);
 }
 
 /// Whoever goes on after an end is taken for somebody whose transaction is over.
