@@ -127,10 +127,17 @@ class Member:
 
     async def live(self, host, port):
         """One connection each, as clients have; what is new is confirmed at once."""
-        reader, writer = await asyncio.open_connection(host, port)
         while self.error is None:
-            writer.write(self.request())
-            await asyncio.sleep(self.hear(await receive(reader)))
+            try:
+                reader, writer = await asyncio.open_connection(host, port)
+                while self.error is None:
+                    writer.write(self.request())
+                    await asyncio.sleep(self.hear(await receive(reader)))
+            except (ConnectionResetError, TimeoutError):
+                # Thousands at once are more than the queue of Kafka's listener holds. Clients try again.
+                if self.epoch != 0:
+                    raise
+                await asyncio.sleep(PAUSE)
 
 
 def room_for(connections):
