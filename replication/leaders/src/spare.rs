@@ -246,11 +246,14 @@ mod tests {
 
     #[test]
     fn a_commit_that_is_overdue_gets_the_follower_and_so_do_the_next() {
-        let mut leader = Leader::new(SPAN);
-        leader.run(100, us(3000), us(450));
-        assert!(leader.spare.is_ready());
-        assert_eq!(leader.run(8, us(3000), Duration::from_secs(1)), 1);
-        assert_eq!(leader.longest, SPAN / HEDGE_PARTS + us(500));
+        // However many records are held by then.
+        for before in 100..107 {
+            let mut leader = Leader::new(SPAN);
+            leader.run(before, us(3000), us(450));
+            assert!(leader.spare.is_ready());
+            assert_eq!(leader.run(8, us(3000), Duration::from_secs(1)), 1);
+            assert_eq!(leader.longest, SPAN / HEDGE_PARTS + us(500));
+        }
     }
 
     #[test]
@@ -268,7 +271,7 @@ mod tests {
         for (span, every) in [(SPAN, us(15_000)), (us(4000), us(1000)), (Duration::ZERO, us(1000))]
         {
             let mut leader = Leader::new(span);
-            leader.run(100, every, us(450));
+            assert_eq!(leader.run(100, every, us(600)), 0, "{span:?} {every:?}");
             assert!(!leader.spare.is_ready() && leader.appends == 100, "{span:?} {every:?}");
         }
     }
