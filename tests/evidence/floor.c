@@ -1,10 +1,11 @@
 /* floor: what three copies cost when nothing of a broker is in the way.
  *
- *   floor DIR [SECONDS]      writes DIR/floor.{0,1,2} (removed at the end), prints one line of JSON for each variant
+ *   floor DIR SECONDS 3|1    writes DIR/floor.{0,1,2} (removed at the end), prints one line of JSON for each variant
  *
  * A client sends requests of 180 bytes to a leader. The leader passes on what one read brought to two followers, appends
  * it to its own file and syncs that; each follower appends, syncs and answers. Once the leader and one of them have it on
  * the disk, the client is answered. Four processes over loopback, three files; the client is charged to nobody.
+ * With 1 the leader keeps it to itself.
  *
  * ping: one request at a time; round trip
  * sparse: the same 300 times a second
@@ -25,6 +26,7 @@
 
 enum { REQUEST = 180, REPLY = 60, UNDER_WAY = 200, BUFFER = 1 << 16 };
 static char buffer[BUFFER], folder[4000];
+static int is_alone;
 
 static void must(int ok, const char *what) {
     if (!ok) { perror(what); exit(1); }
@@ -98,10 +100,10 @@ static void lead(int client, int followers[2]) {
     char reply[BUFFER];
     memset(reply, 7, sizeof reply);
     for (ssize_t came; (came = read(client, buffer, BUFFER)) > 0;) {
-        for (int each = 0; each < 2; each++) must(put(followers[each], buffer, came), "send to a follower");
+        for (int each = 0; each < 2 && !is_alone; each++) must(put(followers[each], buffer, came), "send to a follower");
         keep(file, came);
         sent += came;
-        while (have[0] < sent && have[1] < sent) {
+        while (!is_alone && have[0] < sent && have[1] < sent) {
             struct pollfd ready[2] = {{followers[0], POLLIN, 0}, {followers[1], POLLIN, 0}};
             must(poll(ready, 2, -1) > 0, "poll");
             for (int each = 0; each < 2; each++)
@@ -140,7 +142,8 @@ static void variant(const char *name, int under_way, int rate, double seconds) {
     size_t room = 1 << 21, done = 0, sent = 0, partial = 0;
     double *trips = malloc(room * sizeof *trips), begin = now(), written[UNDER_WAY];
     while (done < room && now() - begin < seconds) {
-        while (rate && now() - begin < (double)done / rate) usleep(50);
+        double early = rate ? (double)done / rate - (now() - begin) : 0;
+        if (early > 0) usleep(early * 1e6);
         for (; sent < done + under_way; sent++) {
             written[sent % UNDER_WAY] = now();
             must(put(client[0], buffer, REQUEST), "send");
@@ -164,9 +167,10 @@ static void variant(const char *name, int under_way, int rate, double seconds) {
 }
 
 int main(int count, char **words) {
-    if (count < 2) return fprintf(stderr, "floor DIR [SECONDS]\n"), 2;
+    if (count != 4) return fprintf(stderr, "floor DIR SECONDS 3|1\n"), 2;
     snprintf(folder, sizeof folder, "%s", words[1]);
-    double seconds = count > 2 ? atof(words[2]) : 4;
+    double seconds = atof(words[2]);
+    is_alone = atoi(words[3]) == 1;
     variant("ping", 1, 0, seconds);
     variant("sparse", 1, 300, seconds);
     variant("busy", UNDER_WAY, 0, seconds);

@@ -60,6 +60,9 @@ const COMMITS: &[Figure] = &[
 /// Loads on one node and on three.
 const COPIES: &[(&str, &str, Figure)] = &[
     ("ping", "one under way", P50),
+    ("ping", "one under way", P99),
+    ("sparse", "300 a second, each a request", P50),
+    ("sparse", "300 a second, each a request", P99),
     ("sparse", "300 a second, each a request", CPU_REQUEST),
     ("busy", "200 under way, 16 partitions", CPU_REQUEST),
 ];
@@ -129,7 +132,7 @@ pub(super) fn ping(data: &Value) -> Result<String> {
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
-/// What three copies cost, beside one node and three files without a broker.
+/// What three copies cost, beside one node and files without a broker.
 pub(super) fn copies(data: &Value) -> Result<String> {
     let mut rows = Vec::new();
     for (row, words, (key, name)) in COPIES {
@@ -139,10 +142,16 @@ pub(super) fn copies(data: &Value) -> Result<String> {
         let (floor, one, three) = (of("floor")?, of("one")?, of("three")?);
         let ratio = number(three.median / one.median);
         let words = format!("{words}: {name}");
-        rows.push(vec![words, floor.text(), one.text(), three.text(), ratio]);
+        rows.push(vec![words, of("file")?.text(), floor.text(), one.text(), three.text(), ratio]);
     }
-    let header =
-        ["records of 100 B", "three files, no broker", "one node", "three nodes", "three / one"];
+    let header = [
+        "records of 100 B",
+        "no broker: one file",
+        "three files",
+        "one node",
+        "three nodes",
+        "three / one",
+    ];
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
@@ -288,14 +297,19 @@ mod tests {
 
     #[test]
     fn three_copies_stand_beside_one() {
-        let once = |cost: f64| json!([{"p50_ms": cost, "cpu_us_per_request": 100.0 * cost}]);
-        let sides = json!({"floor": once(0.5), "one": once(0.4), "three": once(0.8)});
+        let once =
+            |cost: f64| json!([{"p50_ms": cost, "p99_ms": 1, "cpu_us_per_request": 100.0 * cost}]);
+        let sides =
+            json!({"file": once(0.3), "floor": once(0.5), "one": once(0.4), "three": once(0.8)});
         let data = json!({
             "date": "d", "machine": {"cpu": "c", "cores": 2, "memory_gib": 24}, "rounds": 1,
             "load_start": 0, "load_end": 0, "note": "n",
             "rows": {"ping": sides, "sparse": sides, "busy": sides},
         });
         let text = copies(&data).unwrap();
-        assert!(text.contains("| one under way: p50, ms | 0.50 | 0.40 | 0.80 | 2.00 |"), "{text}");
+        assert!(
+            text.contains("| one under way: p50, ms | 0.30 | 0.50 | 0.40 | 0.80 | 2.00 |"),
+            "{text}"
+        );
     }
 }
