@@ -14,6 +14,10 @@ use ottla_replication::home::Home;
 use ottla_storage::LogSlice;
 use ottla_storage::fs::File;
 
+/// Of one read of a file. Linux lets no other thread have the core while it copies large pages of the cache,
+/// however low the reader ranks: a read of 8 MiB keeps clients waiting for milliseconds.
+const READ_MAX: usize = 64 << 10;
+
 /// Slices up to this length are copied between the encoded fields: cheaper than a segment each.
 const COPIED_MAX: usize = 1024;
 const SHORT_MAX: usize = 16 * 1024;
@@ -136,10 +140,13 @@ impl ResponseFrame {
             match segment {
                 Segment::Bytes(bytes) => to.extend_from_slice(bytes),
                 Segment::File { file, position, len, .. } => {
-                    // Into its place: to get and give back memory for megabytes stops other threads, too.
                     let at = to.len();
                     to.resize(at + *len as usize, 0);
-                    if let Err(error) = file.read_exact_at(&mut to[at..], *position) {
+                    let pieces = to[at..].chunks_mut(READ_MAX);
+                    let read = pieces
+                        .zip((*position..).step_by(READ_MAX))
+                        .try_for_each(|(piece, from)| file.read_exact_at(piece, from));
+                    if let Err(error) = read {
                         tracing::error!(%error, "an answer is cut short");
                         to.truncate(at);
                     }
