@@ -179,3 +179,51 @@ fn of_slice(slice: LogSlice, home: Option<&Home>) -> Segment {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::{self, IoSlice};
+
+    use super::*;
+
+    /// So many bytes, each its position modulo 251. It refuses long reads.
+    #[derive(Debug)]
+    struct Counting(u64);
+
+    impl File for Counting {
+        fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+            assert!(buf.len() <= 64 << 10, "a read of {} bytes", buf.len());
+            let filled = buf.iter_mut().zip(position..self.0);
+            Ok(filled.map(|(byte, at)| *byte = (at % 251) as u8).count())
+        }
+
+        fn write_all_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+
+        fn len(&self) -> io::Result<u64> {
+            Ok(self.0)
+        }
+
+        fn set_len(&self, _: u64) -> io::Result<()> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+
+        fn sync_data(&self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_long_range_is_read_in_pieces_and_whole_or_not_at_all() {
+        let copied = |file_bytes: u64| {
+            let file = Arc::new(Counting(file_bytes));
+            let range = Segment::File { file, position: 7, len: 200_000, home: None };
+            let segments = vec![Segment::Bytes(Bytes::from_static(b"head")), range];
+            ResponseFrame { segments, len: 200_004 }.to_bytes()
+        };
+        let stored = (7..200_007_u64).map(|at| (at % 251) as u8);
+        assert!(copied(300_000).into_iter().eq(b"head".iter().copied().chain(stored)));
+        assert_eq!(copied(100_000), &b"head"[..]);
+    }
+}
