@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::markdown;
 use super::perf::number;
 
-const QUEUE: [&str; 7] = [
+const QUEUE: [&str; 8] = [
     "records/s",
     "client",
     "a consumer: Kafka",
@@ -16,6 +16,7 @@ const QUEUE: [&str; 7] = [
     "a share group's member: Kafka",
     "Ottla",
     "Ottla's member / its consumer",
+    "cores that Ottla takes for the member",
 ];
 
 pub(super) fn render(data: &Value) -> Result<String> {
@@ -42,6 +43,8 @@ pub(super) fn render(data: &Value) -> Result<String> {
             row.extend([number(rate("kafka", kind)?), number(rate("ottla", kind)?)]);
         }
         row.push(number(rate("ottla", "share")? / rate("ottla", "consumer")?));
+        let micros = figure(&format!("/queue/{index}/ottla/share/cpu_us_per_record"))?;
+        row.push(number(micros * rate("ottla", "share")? / 1e6));
         queues.push(row);
     }
     Ok(format!(
