@@ -39,7 +39,7 @@ pub use remote::{RemoteMark, RemoteMarkError, RemoteRange, RemoteSource};
 pub use submission::{Outcome, Submission, Until};
 pub use watches::WatchGuard;
 
-use self::flushing::LogFlush;
+use self::flushing::{FlushRequest, LogFlush};
 use self::watches::{Watches, Woken};
 use crate::home::Home;
 use crate::raft::{Group, Proposal};
@@ -750,28 +750,7 @@ impl Partition {
     }
 }
 
-/// A flush to be asked for once the lock is released.
-struct FlushRequest {
-    home: Home,
-    target: Arc<dyn FlushTarget>,
-}
-
-impl FlushRequest {
-    fn send(self) {
-        self.home.flusher.request(&self.target);
-    }
-
-    fn leave(self) -> Option<Left> {
-        self.home.flusher.leave(&self.target)
-    }
-}
-
 impl State {
-    fn flush_request(&self) -> FlushRequest {
-        let target: Arc<dyn FlushTarget> = Arc::<LogFlush>::clone(&self.flush);
-        FlushRequest { home: self.home.clone(), target }
-    }
-
     fn marks(&self) -> Watermarks {
         Watermarks {
             log_start: self.log.tiered_start(),

@@ -47,6 +47,11 @@ pub use choice::SyncPolicy;
 pub use queue::FlushQueue;
 pub use thread::{FlushOptions, FlushThread};
 
+/// From this size on a flush is the flush thread's, whatever the disk's last one took. To read and check so
+/// much takes longer than to wake that thread, and the next is read while the disk works; and a segment that
+/// the page cache has gathered would keep a client's thread for as long as the disk needs for all of it.
+const LARGE_BYTES: u64 = 64 << 10;
+
 /// A log that can be flushed.
 pub trait FlushTarget: Send + Sync + fmt::Debug {
     /// The mark by which the queue knows that this log waits already. One per log, made with it.
@@ -107,15 +112,10 @@ pub struct Left {
 }
 
 impl Left {
-    /// Flushes on the caller's thread where a single log waits on a disk that is quick and at rest, else
-    /// on the flush thread.
+    /// Flushes on the caller's thread where little of a single log waits on a disk that is quick and at
+    /// rest, else on the flush thread.
     pub fn flush(self) {
         drop(self);
-    }
-
-    /// Leaves it to the flush thread in any case: the caller has more to do meanwhile.
-    pub fn pass_on(mut self) {
-        self.may_wait = false;
     }
 }
 
@@ -177,14 +177,14 @@ impl FlushCoordinator {
     }
 
     /// As [`Self::request`], by a caller who sees to the flush where one is left to it: soon, after what
-    /// others wait for more urgently.
-    pub fn leave(&self, target: &Arc<dyn FlushTarget>) -> Option<Left> {
+    /// others wait for more urgently. `bytes` were appended since the log's last flush began.
+    pub fn leave(&self, target: &Arc<dyn FlushTarget>, bytes: u64) -> Option<Left> {
         let Mode::Thread(shared) = &self.mode else {
             self.request(target);
             return None;
         };
         let left = target.ticket().take() && shared.leave(Arc::clone(target));
-        left.then(|| Left { shared: Arc::clone(shared), may_wait: true })
+        left.then(|| Left { shared: Arc::clone(shared), may_wait: bytes < LARGE_BYTES })
     }
 
     /// Flushes these logs as few batches, and whatever else waits, and returns when that is done.

@@ -1,19 +1,20 @@
 //! Flushes of one partition's log.
 //!
-//! Owns: what a flush thread calls back, and the high watermark's move when it is done. Never:
-//! syncs. Invariant: a flush of a log that the partition has left (it moved to another directory), or of
-//! a partition that is deleted, changes nothing.
+//! Owns: asking for one, what a flush thread calls back, and the high watermark's move when it is done.
+//! Never: syncs. Invariant: a flush of a log that the partition has left (it moved to another directory), or
+//! of a partition that is deleted, changes nothing.
 
 use std::io;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 
 use ottla_protocol::model::{MonoTime, Now, Offset};
-use ottla_storage::flush::{FlushJob, FlushTarget, FlushTicket};
+use ottla_storage::flush::{FlushJob, FlushTarget, FlushTicket, Left};
 use ottla_storage::{LogError, LogHealth};
 
 use super::group::Rule;
 use super::{Partition, Serving, State, Woken};
+use crate::home::Home;
 use ottla_turns::turn;
 
 /// The log that a partition has now, to its flush thread.
@@ -33,6 +34,32 @@ impl LogFlush {
     fn is_wanted(&self, state: &State) -> bool {
         let is_of = std::ptr::eq(&raw const *self, &raw const *state.flush);
         is_of && state.serving != Serving::Deleted
+    }
+}
+
+/// A flush to be asked for once the lock is released.
+pub(super) struct FlushRequest {
+    home: Home,
+    pub(super) target: Arc<dyn FlushTarget>,
+    /// What was appended since the last one began.
+    bytes: u64,
+}
+
+impl FlushRequest {
+    pub(super) fn send(self) {
+        self.home.flusher.request(&self.target);
+    }
+
+    pub(super) fn leave(self) -> Option<Left> {
+        self.home.flusher.leave(&self.target, self.bytes)
+    }
+}
+
+impl State {
+    pub(super) fn flush_request(&self) -> FlushRequest {
+        let target: Arc<dyn FlushTarget> = Arc::<LogFlush>::clone(&self.flush);
+        let bytes = self.bytes_appended.saturating_sub(self.bytes_flushing);
+        FlushRequest { home: self.home.clone(), target, bytes }
     }
 }
 

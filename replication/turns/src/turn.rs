@@ -191,7 +191,7 @@ mod tests {
         let serving = tokio::spawn(crew::alone(async move {
             // While the flush thread is awake it sees to it.
             let left = loop {
-                match flush.leave(&target) {
+                match flush.leave(&target, 1) {
                     Some(left) => break left,
                     None => tokio::task::yield_now().await,
                 }

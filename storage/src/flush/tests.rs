@@ -295,7 +295,7 @@ fn on_a_quiet_disk_what_was_left_is_flushed_here() {
         log.append();
         end += 1;
         // While the thread is awake it sees to it, and so it does the first time, when nothing is known.
-        if let Some(left) = flush.leave(&target(&log)) {
+        if let Some(left) = flush.leave(&target(&log), 1) {
             left.flush();
             if end > 1 {
                 assert_eq!(done.try_recv(), Ok((end, None)));
@@ -309,7 +309,7 @@ fn on_a_quiet_disk_what_was_left_is_flushed_here() {
 }
 
 #[test]
-fn a_flush_that_is_passed_on_is_the_threads_however_calm_the_disk() {
+fn a_large_flush_is_the_threads_however_calm_the_disk() {
     let (_, fs, root) = simulated(10);
     let by_others = Arc::new(AtomicU64::new(0));
     let count = Arc::clone(&by_others);
@@ -327,8 +327,8 @@ fn a_flush_that_is_passed_on_is_the_threads_however_calm_the_disk() {
     let mut passed = 0;
     while passed < 10 {
         log.append();
-        if let Some(left) = flush.leave(&target(&log)) {
-            left.pass_on();
+        if let Some(left) = flush.leave(&target(&log), super::LARGE_BYTES) {
+            left.flush();
             passed += 1;
         }
         done.recv().unwrap();
@@ -387,7 +387,7 @@ fn a_thread_that_a_disk_keeps_gets_relief() {
     flush.flush_all([Arc::clone(&target)]);
     log.stalls.store(true, Ordering::SeqCst);
     while log.kept.load(Ordering::SeqCst) < 3 {
-        match flush.leave(&target) {
+        match flush.leave(&target, 1) {
             Some(left) => left.flush(),
             None => std::thread::yield_now(),
         }
@@ -423,7 +423,7 @@ fn every_append_of_many_threads_becomes_durable() {
                     for end in 1..=50 {
                         log.append();
                         if n == 2 {
-                            if let Some(left) = flush.leave(&target(&log)) {
+                            if let Some(left) = flush.leave(&target(&log), 1) {
                                 left.flush();
                             }
                         } else {

@@ -19,11 +19,6 @@ use super::underway::{Acks, Records, Stage, Underway};
 use crate::api::handler::RequestContext;
 use crate::metadata::topics::TopicEntry;
 
-/// To read and check a request of this size takes longer than to wake the flush thread, and the next one is
-/// read while the disk works. A connection that synced by itself would do both in turns, and since the disk
-/// rests meanwhile, it would go on doing so.
-const LARGE_BYTES: usize = 64 << 10;
-
 /// What has to come before the answer.
 pub(super) struct Commits {
     /// What this broker's disk has to do.
@@ -49,10 +44,8 @@ pub(super) fn appended(ctx: &RequestContext, request: &mut Underway) -> Commits 
         }
     }
     // Once all of them stand in their logs.
-    match sending.left {
-        Some(left) if ctx.frame_bytes < LARGE_BYTES => left.flush(),
-        Some(left) => left.pass_on(),
-        None => {}
+    if let Some(left) = sending.left {
+        left.flush();
     }
     commits.flushed.done();
     commits.replicated.done();
