@@ -102,6 +102,8 @@ fn encode_links(out: &mut Exposition, services: &Services) {
         out.counter(&format!("kafka_server_raftchannelmetrics_{of}"), help, value);
     }
     let Some(cluster) = cluster else { return };
+    let help = "Batches that were held back for a follower beyond the majority";
+    out.counter("ottla_replica_batches_gathered", help, traffic.gathered);
     let counts = cluster.peers.leaderships().counts();
     let all: [(&str, &str, &AtomicU64); 3] = [
         (

@@ -37,6 +37,7 @@ use super::calls::{Answer, Waiting};
 use super::groups::SnapshotSource;
 use super::network::{AppendResult, ReplicaClient, RpcError, rpc_error};
 use super::raft_codec::{self as codec, APPEND_ENTRIES_MAX, AppendPart};
+use crate::raft::defects::Defect;
 use crate::raft::{Batch, Entry, LogId, Payload, TypeConfig};
 
 type Request = AppendEntriesRequest<TypeConfig>;
@@ -179,6 +180,13 @@ where
                     {
                         Box::pin(self.send(request, has_waited)).await;
                     }
+                    if Defect::HeldIsAnswered.is_active()
+                        && self.sent.is_empty()
+                        && let Some(last) =
+                            self.held.as_ref().and_then(|it| it.request.entries.last())
+                    {
+                        return Some(Ok(Ok(Some(LogId::new(last.term, last.index)))));
+                    }
                 }
                 Event::Due => Box::pin(self.release()).await,
             }
@@ -188,7 +196,7 @@ where
     /// Joins a request with what is held, and holds that or gives it back, with whether entries have waited.
     fn hold(&mut self, mut request: Request) -> Option<(Request, bool)> {
         let (now, mut timer) = (self.client.links.shared.now(), None);
-        let mut has_waited = false;
+        let (mut has_waited, fresh) = (false, request.entries.len());
         if let Some(Held { request: mut before, until, due }) = self.held.take() {
             has_waited = !before.entries.is_empty();
             before.entries.append(&mut request.entries);
@@ -199,12 +207,13 @@ where
             let latest = now.plus(self.client.commit_news_after);
             Some(timer.as_ref().map_or(latest, |timer| timer.0))
         } else {
-            self.spared(&request, has_waited, now)
+            self.spared(&request, now)
         };
         let Some(until) = until else {
             self.spare.release(now);
             return Some((request, has_waited));
         };
+        self.client.links.shared.traffic.gathered(fresh);
         let sleep = || Box::pin(tokio::time::sleep(until.since(now)));
         let due = timer.filter(|timer| timer.0 == until).map_or_else(sleep, |timer| timer.1);
         self.held = Some(Held { request, until, due });
@@ -212,11 +221,11 @@ where
     }
 
     /// Until when the follower can do without these entries.
-    fn spared(&mut self, request: &Request, has_waited: bool, now: MonoTime) -> Option<MonoTime> {
+    fn spared(&mut self, request: &Request, now: MonoTime) -> Option<MonoTime> {
         if !self.spare.is_ready() || !is_small(&request.entries) {
             return None;
         }
-        if !has_waited && !self.client.is_spare() {
+        if !self.client.is_spare() {
             self.spare.race();
             return None;
         }

@@ -78,9 +78,7 @@ pub trait GroupRpc: Send + Sync + 'static {
     }
 
     /// How many replicas a producer waits for.
-    fn copies_wanted(&self) -> usize {
-        self.voters().len() / 2 + 1
-    }
+    fn copies_wanted(&self) -> usize;
 
     /// Takes in a snapshot of which `head` has come and `bytes` bytes are to come.
     ///

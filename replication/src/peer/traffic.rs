@@ -11,6 +11,7 @@ pub(crate) struct Counts {
     responses: AtomicU64,
     bytes_out: AtomicU64,
     bytes_in: AtomicU64,
+    gathered: AtomicU64,
 }
 
 /// As of one moment.
@@ -20,6 +21,8 @@ pub struct Traffic {
     pub responses: u64,
     pub bytes_out: u64,
     pub bytes_in: u64,
+    /// Batches that a spare follower got later, with others.
+    pub gathered: u64,
 }
 
 impl Counts {
@@ -33,6 +36,10 @@ impl Counts {
         self.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
+    pub(crate) fn gathered(&self, batches: usize) {
+        self.gathered.fetch_add(batches as u64, Ordering::Relaxed);
+    }
+
     pub(crate) fn now(&self) -> Traffic {
         let of = |count: &AtomicU64| count.load(Ordering::Relaxed);
         Traffic {
@@ -40,6 +47,7 @@ impl Counts {
             responses: of(&self.responses),
             bytes_out: of(&self.bytes_out),
             bytes_in: of(&self.bytes_in),
+            gathered: of(&self.gathered),
         }
     }
 }

@@ -3,6 +3,7 @@
 //! Owns: the count, and the wait for it, where `min.insync.replicas` asks for more than the majority that
 //! commits. Never: what is committed.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -36,9 +37,13 @@ impl Group {
         self.leadership().here && GroupRpc::isr(self, Duration::MAX, &[]).len() > self.majority()
     }
 
+    /// Producers of what is appended from now on may wait for so many replicas, so that none of them is spared.
+    pub fn want_copies(&self, copies: usize) {
+        self.copies_wanted.store(copies, Ordering::Relaxed);
+    }
+
     /// Waits until `copies` replicas have everything below `at`, or until this one leads no more.
     pub async fn replicated(&self, at: Offset, copies: usize) {
-        self.progress.lock().copies_wanted = copies;
         let mut metrics = self.raft().metrics();
         while self.leadership().leader == Some(self.replica()) && self.copies(at) < copies {
             if metrics.changed().await.is_err() {

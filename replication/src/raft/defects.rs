@@ -20,6 +20,8 @@ pub enum Defect {
     NoDedup,
     /// A log that is damaged where it was durable is cut there and goes on as if nothing had been.
     CutDamage,
+    /// What waits for a spare follower counts as if that had it.
+    HeldIsAnswered,
 }
 
 #[cfg(any(test, feature = "defects"))]

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -173,8 +174,6 @@ pub(super) struct Progress {
     /// When it was looked at last, and the log end then.
     looked: Option<(MonoTime, Offset)>,
     pub(super) caught_up: BTreeMap<ReplicaId, MonoTime>,
-    /// How many replicas were last waited for beyond a commit.
-    pub(super) copies_wanted: usize,
 }
 
 /// One replica of a group.
@@ -185,6 +184,8 @@ pub struct Group {
     pub(super) lag_max: Duration,
     pump: Arc<Pump>,
     pub(super) progress: Mutex<Progress>,
+    /// See [`Self::want_copies`].
+    pub(super) copies_wanted: AtomicUsize,
     pub(super) lease: Duration,
     /// Until then a leader may count on what this replica answered it before it was started.
     pub(super) bound_until: MonoTime,
@@ -250,6 +251,7 @@ impl Group {
             lag_max: settings.lag_max,
             pump,
             progress: Mutex::default(),
+            copies_wanted: AtomicUsize::new(0),
             lease,
             bound_until,
             runtime,

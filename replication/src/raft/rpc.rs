@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -129,7 +130,7 @@ impl GroupRpc for Group {
     }
 
     fn copies_wanted(&self) -> usize {
-        self.majority().max(self.progress.lock().copies_wanted)
+        self.majority().max(self.copies_wanted.load(Ordering::Relaxed))
     }
 
     fn snapshot_sink(&self, snapshot: IncomingSnapshot) -> io::Result<Box<dyn SnapshotSink>> {

@@ -182,6 +182,7 @@ fn put_back(name: &str) -> bool {
         "vote-overtakes" => Some(Defect::VoteOvertakes),
         "leader-restore" => Some(Defect::LeaderRestore),
         "recordless-not-synced" => Some(Defect::RecordlessNotSynced),
+        "held-is-answered" => Some(Defect::HeldIsAnswered),
         "no-dedup" => Some(Defect::NoDedup),
         "truncate-on-bad-checksum" => Some(Defect::CutDamage),
         _ => None,

@@ -79,8 +79,7 @@ impl Sending<'_> {
         let count = u64::try_from(batch.records_count()).unwrap_or(0);
         let (batch, frame_bytes) = (LeaderBatch::from(batch), ctx.frame_bytes);
         let stage = if let Some(group) = partition.group() {
-            let copies =
-                if all { Copies::wanted(&ctx.services, topic, index, group) } else { None };
+            let copies = Copies::wanted(&ctx.services, topic, index, group).filter(|_| all);
             let batch = SubmittedBatch { batch, origin, frame_bytes };
             let until = if all { Until::Committed } else { Until::Appended };
             let wait = Some(&self.commits.replicated);

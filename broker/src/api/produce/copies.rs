@@ -24,7 +24,7 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    /// `None` where a majority is enough.
+    /// `None` where a majority is enough. The group is told, before the batch is in it.
     pub(super) fn wanted(
         services: &Services,
         topic: &TopicEntry,
@@ -32,14 +32,11 @@ impl Copies {
         group: Arc<Group>,
     ) -> Option<Self> {
         // Of two replicas, too, a majority is two.
-        if topic.config.min_insync_replicas <= 2 {
-            return None;
-        }
-        let wanted = wanted_in_sync(services, topic, index);
-        if wanted <= group.majority() {
-            return None;
-        }
-        Some(Self { group, topic: topic.id, index, wanted })
+        let wanted = (topic.config.min_insync_replicas > 2)
+            .then(|| wanted_in_sync(services, topic, index))
+            .filter(|wanted| *wanted > group.majority());
+        group.want_copies(wanted.unwrap_or(0));
+        Some(Self { group, topic: topic.id, index, wanted: wanted? })
     }
 
     fn in_sync(&self, services: &Services) -> usize {

@@ -379,6 +379,10 @@ impl GroupRpc for FakeGroup {
         self.preference.clone()
     }
 
+    fn copies_wanted(&self) -> usize {
+        2
+    }
+
     fn isr(&self, _still: Duration, _before: &[NodeId]) -> Vec<NodeId> {
         self.in_sync.clone()
     }

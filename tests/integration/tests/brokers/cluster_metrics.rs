@@ -10,6 +10,9 @@ use serde_json::{Value, json};
 const ALTER_CONFIGS: i16 = 44;
 const ALTER_REASSIGNMENTS: i16 = 45;
 const LIST_REASSIGNMENTS: i16 = 46;
+/// Kinds of what has a config.
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
 
 fn scrape(cluster: &TestCluster, node: i32) -> String {
     get(cluster.http_address_of(node).unwrap(), "/metrics")
@@ -95,12 +98,39 @@ fn configure(address: &str, kind: i8, name: &str, configs: &[(&str, Option<&str>
     assert_eq!(answer["Responses"][0]["ErrorCode"], 0, "{answer}");
 }
 
+#[tokio::test]
+async fn no_follower_is_spared_for_as_long_as_producers_wait_for_all() {
+    const ROUNDS_MAX: usize = 50;
+    logged();
+    let cluster = TestCluster::builder()
+        .brokers(3)
+        .config("ottla.http.listener", "127.0.0.1:0")
+        // However slow this machine is, its records come in quick succession.
+        .config("ottla.replica.gather.ms", "1000")
+        .topic_with("t", |topic| topic.replicas(3).config("min.insync.replicas", "3"))
+        .start()
+        .await
+        .unwrap();
+    let gathered = async || {
+        for _ in 0..40 {
+            cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
+        }
+        sum(&cluster, "ottla_replica_batches_gathered_total")
+    };
+    assert_eq!(gathered().await, 0.0);
+    configure(cluster.address_of(1), TOPIC, "t", &[("min.insync.replicas", Some("2"))]);
+    for _ in 0..ROUNDS_MAX {
+        if gathered().await > 0.0 {
+            return;
+        }
+    }
+    panic!("nobody is spared in {ROUNDS_MAX} rounds");
+}
+
 /// As `kafka-reassign-partitions --throttle` does it: rates of brokers, and replicas of the topic.
 #[tokio::test]
 async fn a_throttled_move_waits_until_the_throttle_is_gone() {
     logged();
-    const TOPIC: i8 = 2;
-    const BROKER: i8 = 4;
     let cluster = TestCluster::builder().brokers(3).topic("big", 1).start().await.unwrap();
     let value = vec![b'x'; 500_000];
     for _ in 0..8 {
