@@ -45,9 +45,9 @@ def default_binary():
 
 
 def commit():
-    """The commit of this tree, with a mark when something is not committed."""
+    """The commit of this tree, with a mark when something is not committed but what was measured."""
     git = lambda *words: subprocess.run(["git", *words], cwd=ROOT, capture_output=True, text=True).stdout.strip()
-    return git("rev-parse", "--short", "HEAD") + ("+changes" if git("status", "--porcelain", "--untracked-files=no") else "")
+    return git("rev-parse", "--short", "HEAD") + ("+changes" if git("status", "--porcelain", "--untracked-files=no", "--", f":!{RESULTS.relative_to(ROOT)}") else "")
 
 
 class Ottla:

@@ -55,6 +55,9 @@ fn table(root: &Path, name: &str) -> Result<String> {
         "suites" => suites::render(root),
         "suites-on-three" => suites::on_three(root),
         "perf" => perf::speed(&results(root, "perf-fsync.json")?),
+        "long" => {
+            perf::long(&results(root, "perf-long.json")?, &results(root, "perf-generator.json")?)
+        }
         "durability" => perf::durability(
             &results(root, "perf-page-cache.json")?,
             &results(root, "perf-durable.json")?,

@@ -82,6 +82,20 @@ const FLUSHED: &[(&str, &[Figure])] = &[
     ("produce-latency", &[P50, P99]),
 ];
 
+/// The rows of the long run, and what the generator of lz4 makes where no broker is in its way.
+pub(super) fn long(data: &Value, alone: &Value) -> Result<String> {
+    let (key, _) = RECORDS;
+    let most = figures(&alone["rows"]["produce-lz4"]["mock"], key).context("the mock's rate")?;
+    let kafka = figures(&data["rows"]["produce-lz4"]["kafka"], key).context("Kafka's rate")?;
+    Ok(format!(
+        "{}\nTo librdkafka's mock broker, which checks and stores nothing, the generator then sent {} \
+         records/s in lz4: {} times Kafka's.",
+        speed(data)?,
+        most.text(),
+        number(most.median / kafka.median)
+    ))
+}
+
 /// Every row of one run but the latencies.
 pub(super) fn speed(data: &Value) -> Result<String> {
     let mut rows = Vec::new();
