@@ -38,7 +38,7 @@ usage: ottla-simulation run  <scenario> <seed> [options]
        ottla-simulation soak <scenario> <first seed> <seeds> [--jobs N] [options]
        ottla-simulation check <history.jsonl>
 scenarios: single, holes, rot; cluster, torn, decay, restarts, churn,
-           elections, members, repeats, absences, gone,
+           elections, members, repeats, absences, gone, spares,
            copies, handovers, ends; queue, queues;
            tier, tiers, losses, archives
 options: --millis N    how long faults go on, in simulated milliseconds
@@ -118,6 +118,7 @@ fn layout(scenario: &str) -> Option<Layout> {
         "gone" => Layout { churn: Churn::ReplicasAndVoters, one_goes: true, ..of(4) },
         "repeats" => Layout { repeats: Repeats::Sometimes, ..of(3) },
         "absences" => Layout { rhythm: Rhythm::Absences, shrinks: true, ..of(3) },
+        "spares" => Layout { groups: false, spares: true, ..of(3) },
         "copies" => copying(1),
         "handovers" => Layout { repeats: Repeats::Sometimes, ..copying(3) },
         "ends" => Layout { rhythm: Rhythm::Ends, ..copying(3) },

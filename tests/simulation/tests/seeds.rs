@@ -62,6 +62,11 @@ fn three_brokers_forget_nothing_on_disks_that_lose_blocks_out_of_order() {
 }
 
 #[test]
+fn three_brokers_forget_nothing_where_one_is_spared() {
+    passes("spares", 1, 10);
+}
+
+#[test]
 fn replicas_come_and_go() {
     passes("churn", 1, 12);
 }
@@ -206,6 +211,12 @@ fn a_vote_that_is_given_before_it_is_synced_is_found() {
 #[test]
 fn a_leader_that_goes_on_in_its_term_after_a_restart_is_found() {
     is_found("restarts", "leader-restore");
+}
+
+/// So followers are spared in these runs, and a leader dies while one is.
+#[test]
+fn a_record_that_counts_while_it_waits_for_a_spare_follower_is_found() {
+    is_found_by("spares", "held-is-answered", &["  C"]);
 }
 
 #[test]

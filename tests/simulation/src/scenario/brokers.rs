@@ -69,6 +69,8 @@ pub struct Layout {
     pub queue: bool,
     /// Topics have a second tier.
     pub tiered: bool,
+    /// Producers hardly pause, and every leader spares a follower where it can.
+    pub spares: bool,
 }
 
 impl Layout {
@@ -88,6 +90,7 @@ impl Layout {
             transactions: false,
             queue: false,
             tiered: false,
+            spares: false,
         }
     }
 
@@ -426,7 +429,7 @@ fn producer(
     (layout, done): (Layout, &Rc<Cell<usize>>),
 ) -> String {
     let name = format!("w{number}p{}", place(desk, partition));
-    let pause_millis = random.between(1..120);
+    let pause_millis = random.between(1..if layout.spares { 10 } else { 120 });
     let producer = ProducerTask {
         desk: desk.clone(),
         name: name.clone(),
@@ -526,6 +529,8 @@ async fn serve(machine: Machine) -> turmoil::Result {
 
 fn options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error::Error>> {
     let (id, layout) = (machine.id, machine.layout);
+    // Links are slow here: with the default no follower is ever spared.
+    let gather = if layout.spares { 500 } else { [20, 200, 500][(machine.seed % 3) as usize] };
     let mut settings = vec![
         format!("node.id={id}"),
         format!("advertised.listeners=PLAINTEXT://n{id}:{PORT}"),
@@ -544,8 +549,7 @@ fn options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error::Error
         format!("transaction.state.log.replication.factor={}", layout.voters()),
         "transaction.state.log.min.isr=1".to_owned(),
         "transaction.abort.timed.out.transaction.cleanup.interval.ms=500".to_owned(),
-        // Links are slow here: with the default no follower is ever spared.
-        format!("ottla.replica.gather.ms={}", [20, 200, 500][(machine.seed % 3) as usize]),
+        format!("ottla.replica.gather.ms={gather}"),
     ];
     if layout.shrinks {
         settings.push("log.retention.check.interval.ms=300".to_owned());
