@@ -37,7 +37,7 @@ impl Group {
         self.leadership().here && GroupRpc::isr(self, Duration::MAX, &[]).len() > self.majority()
     }
 
-    /// Producers of what is appended from now on may wait for so many replicas, so that none of them is spared.
+    /// Producers may wait for so many replicas from now on: none of those is spared.
     pub fn want_copies(&self, copies: usize) {
         self.copies_wanted.store(copies, Ordering::Relaxed);
     }
