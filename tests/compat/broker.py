@@ -164,9 +164,14 @@ def jars(cache, profile, goal="copy-dependencies"):
     return target
 
 
-def java(jars, heap, log_level, *main):
+# For a JVM that lives for seconds: its second compiler costs more than it gives back.
+SHORT_LIVED = "-XX:TieredStopAtLevel=1"
+
+
+def java(jars: Path, heap: str, log_level: str, *main: str, measured: bool = False) -> list[str]:
+    """The command for a program in Java. One whose speed is `measured` gets all that the JVM has."""
     return ["java", f"-Xmx{heap}", f"-Dcompat.log={log_level}", f"-Dlog4j2.configurationFile={HERE / 'java' / 'log4j2.xml'}",
-            "-XX:+UseSerialGC", "-cp", f"{jars}/*", *main]
+            "-XX:+UseSerialGC", *([] if measured else [SHORT_LIVED]), "-cp", f"{jars}/*", *main]
 
 
 # What a cluster of one node must be told, and nothing else.
