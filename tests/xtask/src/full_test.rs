@@ -1,15 +1,15 @@
 //! `cargo xtask test`: everything that CI does, on a fresh machine as well.
 //!
-//! Owns: the order (checks, cargo's tests, the simulation, real clients, budgets), what is built beside the tests,
-//! installing Debian packages that are missing. Never: decides what a client must do; `tests/compat` does, and installs its own PyPI,
-//! npm and Maven packages.
+//! Owns: the order (checks, cargo's tests, real clients, the release build, the simulation), what is built beside
+//! the tests, installing Debian packages that are missing. Never: decides what a client must do; `tests/compat`
+//! does, and installs its own PyPI, npm and Maven packages.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::steps::{self, Beside, Steps, cargo, say};
+use crate::steps::{self, Beside, Steps, Turn, cargo, say};
 use crate::{readme, verify};
 
 /// The scripted clients, and the program that runs them.
@@ -72,25 +72,34 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         }
         Ok(Vec::new())
     });
-    outcome.check("verify", || {
-        Ok(verify::run(root).err().map(|error| format!("{error:#}")).into_iter().collect())
-    });
-    // Tests wait a lot, so the builds that take longest go on beside them.
+    // Tests wait a lot, so the builds that take longest go on beside them, and what needs those comes last. The
+    // release build ends with minutes on one core, which must not be the last thing that runs.
     let logs = target_folder(root)?.join("beside");
-    let simulation = Beside::start(&cargo(root, SIMULATION_BUILD), logs.join("simulation"))?;
+    let release = Beside::start(&cargo(root, RELEASE_BUILD), Turn::First, logs.join("release"))?;
+    let simulation =
+        Beside::start(&cargo(root, SIMULATION_BUILD), Turn::Last, logs.join("simulation"))?;
     ensure_program("python3", "python3")?;
     let mut prepare = Command::new("python3");
     prepare.args([OBJECTS, "--prepare"]).current_dir(root);
-    let server = Beside::start(&prepare, logs.join("s3-server"))?;
+    let server = Beside::start(&prepare, Turn::First, logs.join("s3-server"))?;
+    outcome.check("verify", || Ok(problems(verify::run(root))));
     // One invocation for the whole workspace, so that features are unified once.
     outcome.command(
         "cargo test",
         &mut cargo(root, &["test", "--locked", "--workspace", "--no-fail-fast"]),
     );
+    with_real_clients(root, &mut outcome, server)?;
+    outcome.check("release build", || Ok(problems(release.join())));
+    of_the_release_build(root, &mut outcome)?;
     outcome.check("simulation's build", || Ok(problems(simulation.join())));
-    let release = Beside::start(&cargo(root, RELEASE_BUILD), logs.join("release"))?;
     // A workspace of its own: it must not share features with the product.
     outcome.command("simulation", &mut cargo(root, SIMULATION));
+    say(&format!("--- {}", outcome.summary()));
+    outcome.finish()
+}
+
+/// Other people's programs against the broker as the tests have built it, with its assertions.
+fn with_real_clients(root: &Path, outcome: &mut Steps, s3_server: Beside) -> Result<()> {
     outcome.check("readme", || readme(root));
     outcome.check("clients", || Ok(problems(compat(root, &[]))));
     for (name, program, arguments) in [
@@ -106,18 +115,23 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     {
         outcome.check(name, || Ok(problems(with_broker(root, program))));
     }
-    outcome.check("S3 server's build", || Ok(problems(server.join())));
+    outcome.check("S3 server's build", || Ok(problems(s3_server.join())));
     outcome.check("object stores", || Ok(problems(with_broker(root, OBJECTS))));
     outcome.check("Kafka's plugin", || Ok(problems(with_broker(root, PLUGIN))));
     let broker = target_folder(root)?.join("debug/ottla");
-    for (name, program) in [("console", CONSOLE), ("packages", PACKAGES), ("image", IMAGE)] {
+    outcome.command("console", Command::new(CONSOLE).arg(broker).current_dir(root));
+    Ok(())
+}
+
+/// What users get: packed, in the image, weighed and counted.
+fn of_the_release_build(root: &Path, outcome: &mut Steps) -> Result<()> {
+    let broker = target_folder(root)?.join("release/ottla");
+    for (name, program) in [("packages", PACKAGES), ("image", IMAGE)] {
         outcome.command(name, Command::new(program).arg(&broker).current_dir(root));
     }
-    outcome.check("release build", || Ok(problems(release.join())));
     outcome.check("budgets", || Ok(problems(budgets(root))));
     outcome.check("instructions", || Ok(problems(instructions(root))));
-    say(&format!("--- {}", outcome.summary()));
-    outcome.finish()
+    Ok(())
 }
 
 /// An error as the problems of a step.

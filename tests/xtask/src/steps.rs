@@ -44,8 +44,10 @@ impl Steps {
         }
         let verdict = if problems.is_empty() { "ok" } else { "FAILED" };
         let seconds = start.elapsed().as_secs_f64();
-        say(&format!("--- {name}: {verdict} ({seconds:.1} s)"));
         self.took.push((name.to_owned(), seconds));
+        // A run that is ended for its length has no summary.
+        let so_far: f64 = self.took.iter().map(|(_, seconds)| seconds).sum();
+        say(&format!("--- {name}: {verdict} ({seconds:.1} s; {so_far:.0} s so far)"));
         if !problems.is_empty() {
             self.failed.push((name.to_owned(), problems.join("; ")));
         }
@@ -72,6 +74,13 @@ impl Steps {
     }
 }
 
+/// Who gets a core first that the steps leave idle.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Turn {
+    First,
+    Last,
+}
+
 /// A command that goes on while others run, at a lower priority; its output is shown when it failed.
 #[derive(Debug)]
 pub(crate) struct Beside {
@@ -85,13 +94,17 @@ impl Beside {
     ///
     /// # Errors
     /// It does not start.
-    pub(crate) fn start(command: &Command, output: PathBuf) -> Result<Self> {
+    pub(crate) fn start(command: &Command, turn: Turn, output: PathBuf) -> Result<Self> {
         if let Some(folder) = output.parent() {
             std::fs::create_dir_all(folder)?;
         }
         let file = File::create(&output)?;
         let mut low = Command::new("nice");
-        low.arg("-n15").arg(command.get_program()).args(command.get_args());
+        let niceness = match turn {
+            Turn::First => "-n14",
+            Turn::Last => "-n19",
+        };
+        low.arg(niceness).arg(command.get_program()).args(command.get_args());
         if let Some(folder) = command.get_current_dir() {
             low.current_dir(folder);
         }
@@ -187,11 +200,11 @@ mod tests {
         let folder = std::env::temp_dir().join(format!("ottla-xtask-{}", std::process::id()));
         let mut command = Command::new("sh");
         command.args(["-c", "echo a reason; exit 3"]);
-        let beside = Beside::start(&command, folder.join("output")).unwrap();
+        let beside = Beside::start(&command, Turn::Last, folder.join("output")).unwrap();
         let sentence = beside.join().unwrap_err().to_string();
         assert!(sentence.ends_with("a reason"), "{sentence}");
         command = Command::new("true");
-        Beside::start(&command, folder.join("output")).unwrap().join().unwrap();
+        Beside::start(&command, Turn::Last, folder.join("output")).unwrap().join().unwrap();
         std::fs::remove_dir_all(folder).unwrap();
     }
 
