@@ -11,6 +11,7 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, IsTerminal as _};
+use std::path::Path;
 use std::process::{Command, ExitCode, Output, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -46,8 +47,11 @@ options: --millis N    how long faults go on, in simulated milliseconds
          --history F   writes the history as JSON lines
          --tell        prints events as they happen; with OTTLA_SIM_LOG=debug the product's log, too";
 
-/// What a seed may take on a loaded machine; it needs a second or two.
+/// The processor time that a seed may take; it needs a few seconds. By the clock it may take much longer: CI
+/// gives seeds what other tests leave.
 const SPIN_LIMIT: Duration = Duration::from_secs(120);
+/// For a seed that waits for itself, and takes no processor time.
+const HANG_LIMIT: Duration = Duration::from_secs(1_800);
 
 /// The words after the positional ones.
 #[derive(Clone, Debug, Default)]
@@ -225,7 +229,7 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
                     if seed >= first + seeds {
                         return;
                     }
-                    let mut command = Command::new(&program);
+                    let mut command = with_spin_limit(&program);
                     command.args(["run", scenario, &seed.to_string()]).stderr(Stdio::null());
                     let mut words = format!("run {scenario} {seed}");
                     if let Some(millis) = options.millis {
@@ -267,12 +271,20 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
     if failed == 0 && runs == seeds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs a seed; one that spins without simulated time passing is ended and fails.
+/// The program, to be ended by the system where it spins without simulated time passing.
+fn with_spin_limit(program: &Path) -> Command {
+    let mut command = Command::new("sh");
+    let script = format!("ulimit -t {} && exec \"$0\" \"$@\"", SPIN_LIMIT.as_secs());
+    command.arg("-c").arg(script).arg(program);
+    command
+}
+
+/// Runs a seed; one that hangs is ended and fails.
 fn limited(command: &mut Command) -> io::Result<Output> {
     let mut child = command.stdout(Stdio::piped()).spawn()?;
     let began = Instant::now();
     while child.try_wait()?.is_none() {
-        if began.elapsed() > SPIN_LIMIT {
+        if began.elapsed() > HANG_LIMIT {
             child.kill()?;
             break;
         }

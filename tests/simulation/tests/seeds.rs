@@ -149,12 +149,19 @@ fn is_found(scenario: &str, bug: &str) {
     is_found_by(scenario, bug, &["  C", "  panic"]);
 }
 
+/// The seeds that last found those bugs which few seeds find. A search begins there and goes round, so one that
+/// is out of date costs time and nothing else.
+const LAST_FOUND_BY: [(&str, u64); 3] =
+    [("early-marker", 41), ("leader-restore", 42), ("truncate-on-bad-checksum", 16)];
+
 fn is_found_by(scenario: &str, bug: &str, signs: &[&str]) {
-    for seed in 1..=200 {
+    let first = LAST_FOUND_BY.iter().find(|(name, _)| *name == bug).map_or(1, |(_, seed)| *seed);
+    for seed in (first..=200).chain(1..first) {
         let output = simulation(&["run", scenario, &seed.to_string(), "--bug", bug]);
         assert_ne!(output.status.code(), Some(2), "{bug} is not known");
         let text = text(&output);
         if text.lines().any(|line| signs.iter().any(|sign| line.starts_with(sign))) {
+            println!("seed {seed} of {scenario} finds {bug}");
             return;
         }
     }
