@@ -310,6 +310,20 @@ mod tests {
     }
 
     #[test]
+    fn the_generators_own_ceiling_stands_beside_kafka() {
+        let once = |rate: u32| json!([{"records_per_s": rate, "cpu_s_per_gb": 1}]);
+        let data = json!({
+            "date": "d", "machine": {"cpu": "c", "cores": 2, "memory_gib": 24}, "rounds": 1,
+            "load_start": 0, "load_end": 0, "note": "n",
+            "rows": {"produce-lz4": {"kafka": once(2_000), "ottla": once(2_500)}},
+        });
+        let alone = json!({"rows": {"produce-lz4": {"mock": once(3_000)}}});
+        let text = long(&data, &alone).unwrap();
+        assert!(text.ends_with("3,000 records/s in lz4: 1.50 times Kafka's."), "{text}");
+        assert!(long(&data, &data).is_err());
+    }
+
+    #[test]
     fn three_copies_stand_beside_one() {
         let once =
             |cost: f64| json!([{"p50_ms": cost, "p99_ms": 1, "cpu_us_per_request": 100.0 * cost}]);
