@@ -1,6 +1,6 @@
 //! `cargo xtask test`: everything that CI does, on a fresh machine as well.
 //!
-//! Owns: the order (checks, cargo's tests, real clients, the release build, the simulation), what is built beside
+//! Owns: the order (checks, cargo's tests, real clients, the release build, the simulation), what goes on beside
 //! the tests, installing Debian packages that are missing. Never: decides what a client must do; `tests/compat`
 //! does, and installs its own PyPI, npm and Maven packages.
 
@@ -44,18 +44,10 @@ const IMAGE: &str = "tests/image/run";
 const BUDGETS: &str = "tests/budgets/run";
 /// How many instructions requests cost beside an empty one.
 const INSTRUCTIONS: &str = "tests/budgets/instructions";
-/// Whole brokers in simulated time, with faults from seeds.
+/// Whole brokers in simulated time, with faults from seeds. A workspace of its own: it must not share features
+/// with the product.
 const SIMULATION: &[&str] =
     &["test", "--release", "--locked", "--manifest-path", "tests/simulation/Cargo.toml"];
-/// The same, built only.
-const SIMULATION_BUILD: &[&str] = &[
-    "test",
-    "--release",
-    "--locked",
-    "--no-run",
-    "--manifest-path",
-    "tests/simulation/Cargo.toml",
-];
 /// What a user builds. Its last step takes minutes on one core.
 const RELEASE_BUILD: &[&str] = &["build", "--locked", "--release"];
 /// The broker as the tests have built it: the whole workspace, and with the examples, since cargo then gives
@@ -72,12 +64,11 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         }
         Ok(Vec::new())
     });
-    // Tests wait a lot, so the builds that take longest go on beside them, and what needs those comes last. The
-    // release build ends with minutes on one core, which must not be the last thing that runs.
+    // Tests wait a lot, so what knows no clock goes on beside them: long builds and the simulation. The release
+    // build has the first turn, since it ends with minutes on one core; seeds then fill the other one.
     let logs = target_folder(root)?.join("beside");
     let release = Beside::start(&cargo(root, RELEASE_BUILD), Turn::First, logs.join("release"))?;
-    let simulation =
-        Beside::start(&cargo(root, SIMULATION_BUILD), Turn::Last, logs.join("simulation"))?;
+    let simulation = Beside::start(&cargo(root, SIMULATION), Turn::Last, logs.join("simulation"))?;
     ensure_program("python3", "python3")?;
     let mut prepare = Command::new("python3");
     prepare.args([OBJECTS, "--prepare"]).current_dir(root);
@@ -91,9 +82,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     with_real_clients(root, &mut outcome, server)?;
     outcome.check("release build", || Ok(problems(release.join())));
     of_the_release_build(root, &mut outcome)?;
-    outcome.check("simulation's build", || Ok(problems(simulation.join())));
-    // A workspace of its own: it must not share features with the product.
-    outcome.command("simulation", &mut cargo(root, SIMULATION));
+    outcome.check("simulation", || Ok(problems(simulation.join())));
     say(&format!("--- {}", outcome.summary()));
     outcome.finish()
 }

@@ -81,7 +81,8 @@ pub(crate) enum Turn {
     Last,
 }
 
-/// A command that goes on while others run, at a lower priority; its output is shown when it failed.
+/// A command that goes on while others run, at a lower priority; its output is shown when it failed,
+/// and otherwise only how many tests it ran.
 #[derive(Debug)]
 pub(crate) struct Beside {
     child: Child,
@@ -121,13 +122,15 @@ impl Beside {
     /// It ended with another status than 0; with the last lines that it wrote.
     pub(crate) fn join(mut self) -> Result<()> {
         let status = self.child.wait()?;
+        let text = std::fs::read_to_string(&self.output).unwrap_or_default();
         if status.success() {
+            text.lines().filter(|line| line.starts_with("test result:")).for_each(say);
             return Ok(());
         }
-        let text = std::fs::read_to_string(&self.output).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         let last = lines[lines.len().saturating_sub(60)..].join("\n");
-        bail!("{} ended with {status}\n{last}", self.shown)
+        let all = self.output.display();
+        bail!("{} ended with {status}; all that it said is in {all}\n{last}", self.shown)
     }
 }
 
