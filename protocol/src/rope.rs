@@ -7,8 +7,10 @@
 //!
 //! kafka-protocol encodes a message by `put_slice`, which shows the rope a slice and not the
 //! `Bytes` behind it. A slice is therefore found by its address and length among those announced
-//! with [`Rope::keep`]. Ranges of files are announced with [`Rope::keep_file`], which gives a
-//! stand-in of the right length to put into the message; its memory is never read.
+//! with [`Rope::keep`]. Ranges of files are announced with [`Rope::keep_file`], which returns a
+//! placeholder of the right length to put into the message; its memory is never read. Each
+//! placeholder of a rope has its own address, so the message may hold them in any order. Encoding
+//! fails unless the message holds each of them exactly once, whole, and no other placeholder.
 
 // SAFETY of the module: `BufMut` is an unsafe trait. Its two unsafe promises (`chunk_mut` gives
 // memory that may be written, `advance_mut` counts what was written) are passed on unchanged to
@@ -29,10 +31,10 @@ use crate::frame::{ResponseHead, SIZE_PREFIX};
 /// Slices below this are cheaper to copy than to write by reference.
 const COPIED_BELOW: usize = 1_024;
 
-/// What stand-ins for file ranges point into: zeroed pages that take addresses but no memory, as
+/// What placeholders for file ranges point into: zeroed pages that take addresses but no memory, as
 /// nothing touches them. Not a constant, which would lie in the binary with all its zeros.
-static STAND_IN: OnceLock<Bytes> = OnceLock::new();
-const STAND_IN_LEN: usize = 64 << 20;
+static PLACEHOLDERS: OnceLock<Bytes> = OnceLock::new();
+const PLACEHOLDERS_LEN: usize = 64 << 20;
 
 /// A piece of an encoded response.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -62,6 +64,12 @@ pub enum EncodeError {
     Message { version: i16, reason: String },
     #[error("a frame of {0} bytes is larger than the protocol allows")]
     TooLarge(usize),
+    /// A handler's bug. Sending the frame would deliver zeros, or leave records out.
+    #[error(
+        "the message does not match its stored records: {unused} file ranges are not in it, \
+         and {unknown} placeholders stand for no file range"
+    )]
+    Placeholders { unused: usize, unknown: usize },
 }
 
 /// The buffer. `F` says where a file range is; without any, it cannot be made.
@@ -73,6 +81,12 @@ pub struct Rope<F = Infallible> {
     next: usize,
     splices: Vec<Splice<F>>,
     spliced: usize,
+    /// The addresses of [`PLACEHOLDERS`], looked up once for each encoding.
+    shared: Range<usize>,
+    /// Placeholders too long for [`PLACEHOLDERS`]; held so that no other slice gets their address.
+    oversized: Vec<Bytes>,
+    /// Placeholders in the message that were repeated, cut, or made by another rope.
+    unknown: usize,
 }
 
 #[derive(Debug)]
@@ -104,6 +118,9 @@ impl<F> Rope<F> {
             next: 0,
             splices: Vec::new(),
             spliced: 0,
+            shared: 0..0,
+            oversized: Vec::new(),
+            unknown: 0,
         }
     }
 
@@ -119,36 +136,43 @@ impl<F> Rope<F> {
         }
     }
 
-    /// Announces a range of a file and gives the stand-in for the message's field. The stand-ins
-    /// of one rope must be met in the order in which they were made.
+    /// Announces a range of a file and returns the placeholder for the message's field.
     #[must_use]
     pub fn keep_file(&mut self, range: F, len: usize) -> Bytes {
-        let stand_in = if len <= STAND_IN_LEN {
-            STAND_IN.get_or_init(|| Bytes::from(vec![0; STAND_IN_LEN])).slice(..len)
+        if len == 0 {
+            return Bytes::new();
+        }
+        // The position among the announced is the placeholder's identity.
+        let start = self.announced.len();
+        let placeholder = if start.saturating_add(len) <= PLACEHOLDERS_LEN {
+            let zeros = PLACEHOLDERS.get_or_init(|| Bytes::from(vec![0; PLACEHOLDERS_LEN]));
+            zeros.slice(start..start + len)
         } else {
             // Beyond any sensible fetch; these are untouched pages as well.
-            Bytes::from(vec![0; len])
+            let zeros = Bytes::from(vec![0; len]);
+            self.oversized.push(zeros.clone());
+            zeros
         };
-        if len > 0 {
-            self.announced.push(Announced {
-                address: stand_in.as_ptr().addr(),
-                len,
-                segment: Some(Segment::File { range, len }),
-            });
-        }
-        stand_in
+        self.announced.push(Announced {
+            address: placeholder.as_ptr().addr(),
+            len,
+            segment: Some(Segment::File { range, len }),
+        });
+        placeholder
     }
 
     /// Encodes a response with its header and its size.
     ///
     /// # Errors
-    /// Where the message has a value that its version cannot carry, or the frame passes 2 GiB.
+    /// Where the message has a value that its version cannot carry, its placeholders are not those
+    /// of this rope, or the frame passes 2 GiB.
     pub fn encode(
         mut self,
         head: ResponseHead,
         message: &impl Encodable,
         version: i16,
     ) -> Result<Encoded<F>, EncodeError> {
+        self.shared = PLACEHOLDERS.get().map_or(0..0, |zeros| addresses(zeros));
         self.head.put_bytes(0, SIZE_PREFIX);
         head.put(&mut self.head);
         message
@@ -158,6 +182,11 @@ impl<F> Rope<F> {
     }
 
     fn finish(mut self) -> Result<Encoded<F>, EncodeError> {
+        let unmet = self.announced.iter().skip(self.next);
+        let unused = unmet.filter(|of| matches!(of.segment, Some(Segment::File { .. }))).count();
+        if unused > 0 || self.unknown > 0 {
+            return Err(EncodeError::Placeholders { unused, unknown: self.unknown });
+        }
         let len = self.len();
         let size = i32::try_from(len - SIZE_PREFIX).map_err(|_| EncodeError::TooLarge(len))?;
         self.head[..SIZE_PREFIX].copy_from_slice(&size.to_be_bytes());
@@ -184,27 +213,31 @@ impl<F> Rope<F> {
     /// Takes the announced segment that `slice` is, if it is one.
     #[inline]
     fn claim(&mut self, slice: &[u8]) -> Option<Segment<F>> {
-        let expected = self.announced.get_mut(self.next)?;
-        if expected.is(slice) {
-            self.next += 1;
-            return expected.segment.take();
-        }
         // Most slices are small fields, which need no search.
-        if slice.len() < COPIED_BELOW && !is_stand_in(slice) {
+        if slice.len() < COPIED_BELOW && !self.shared.contains(&slice.as_ptr().addr()) {
             return None;
         }
         self.search(slice)
     }
 
-    /// Finds what is met out of order.
-    #[cold]
+    /// Finds `slice` among the announced, at once where the message has them in order.
     fn search(&mut self, slice: &[u8]) -> Option<Segment<F>> {
-        let later = self.announced.get_mut(self.next..)?;
-        let segment = later.iter_mut().find(|announced| announced.is(slice))?.segment.take();
+        let mut unmet = self.announced.iter_mut().skip(self.next);
+        let Some(found) = unmet.find(|announced| announced.is(slice)) else {
+            self.unknown += usize::from(self.is_placeholder(slice));
+            return None;
+        };
+        let segment = found.segment.take();
         while self.announced.get(self.next).is_some_and(|a| a.segment.is_none()) {
             self.next += 1;
         }
         segment
+    }
+
+    fn is_placeholder(&self, slice: &[u8]) -> bool {
+        let address = slice.as_ptr().addr();
+        let is_oversized = self.oversized.iter().any(|zeros| addresses(zeros).contains(&address));
+        !slice.is_empty() && (self.shared.contains(&address) || is_oversized)
     }
 }
 
@@ -214,8 +247,9 @@ impl<F> Announced<F> {
     }
 }
 
-fn is_stand_in(slice: &[u8]) -> bool {
-    STAND_IN.get().is_some_and(|zeros| zeros.as_ptr_range().contains(&slice.as_ptr()))
+fn addresses(bytes: &[u8]) -> Range<usize> {
+    let range = bytes.as_ptr_range();
+    range.start.addr()..range.end.addr()
 }
 
 impl<F> Encoded<F> {
@@ -389,6 +423,47 @@ mod tests {
         }
         assert_eq!(out, flat(&message, 12));
         assert!(encoded.into_bytes().is_none());
+    }
+
+    fn files_of(encoded: &Encoded<usize>) -> Vec<usize> {
+        let files = encoded.segments.iter().filter_map(|segment| match segment {
+            Segment::File { range, .. } => Some(*range),
+            Segment::Bytes(_) => None,
+        });
+        files.collect()
+    }
+
+    proptest! {
+        #[test]
+        fn file_ranges_of_one_length_follow_their_placeholders_in_any_order(
+            order in Just((0..6usize).collect::<Vec<_>>()).prop_shuffle(),
+            len in prop::sample::select(vec![1, 700, 3_000, PLACEHOLDERS_LEN - 2]),
+        ) {
+            let mut rope = Rope::new();
+            let made: Vec<Bytes> = (0..6).map(|file| rope.keep_file(file, len)).collect();
+            let records: Vec<Bytes> = order.iter().map(|file| made[*file].clone()).collect();
+            let encoded = rope.encode(HEAD, &response(&records), 12).expect("encodable");
+            prop_assert_eq!(files_of(&encoded), order);
+        }
+    }
+
+    #[test]
+    fn a_placeholder_that_is_left_out_repeated_cut_or_foreign_fails_the_encoding() {
+        for len in [10, 3_000] {
+            let encode = |arrange: fn(Bytes, Bytes) -> Vec<Bytes>| {
+                let mut rope = Rope::new();
+                let (first, second) = (rope.keep_file(0, len), rope.keep_file(1, len));
+                rope.encode(HEAD, &response(&arrange(first, second)), 12).err()
+            };
+            let wrong = |unused, unknown| Some(EncodeError::Placeholders { unused, unknown });
+            assert_eq!(encode(|first, second| vec![second, first]), None);
+            assert_eq!(encode(|_, second| vec![second]), wrong(1, 0));
+            assert_eq!(encode(|first, second| vec![first.clone(), second, first]), wrong(0, 1));
+            assert_eq!(encode(|first, second| vec![first, second.slice(..5)]), wrong(1, 1));
+            let foreign = Rope::new().keep_file(0, len);
+            let encoded = Rope::<usize>::new().encode(HEAD, &response(&[foreign]), 12);
+            assert_eq!(encoded.err(), wrong(0, 1));
+        }
     }
 
     #[test]

@@ -42,7 +42,7 @@ struct Stored {
     home: Option<Home>,
 }
 
-/// The stored bytes of one response, in the order in which its fields carry them.
+/// The stored bytes of one response. Encoding fails unless its fields carry each of them once.
 #[derive(Debug, Default)]
 pub struct Bulk {
     rope: Rope<Stored>,
