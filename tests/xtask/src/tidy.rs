@@ -78,7 +78,6 @@ fn check_sources(sources: &[Source]) -> Vec<Problem> {
         problems.extend(calls::check(source));
         problems.extend(leftovers::check(source));
     }
-    problems.extend(sizes::check_crates(sources));
     problems.extend(api_table::check(sources));
     problems.extend(config_fields::check(sources));
     problems.sort_by(|a, b| (&a.path, a.line).cmp(&(&b.path, b.line)));

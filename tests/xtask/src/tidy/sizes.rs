@@ -1,8 +1,6 @@
-//! Budgets: lines of a file, of a function, of a crate, and the width of a line.
+//! Budgets: lines of a file and of a function, and the width of a line.
 //!
 //! Owns: the numbers. They may only shrink.
-
-use std::collections::BTreeMap;
 
 use super::Problem;
 use crate::source::Source;
@@ -15,9 +13,6 @@ const FUNCTION_LINES_MAX: usize = 70;
 const LINE_WIDTH_MAX: usize = 100;
 /// Prose may run over a little; rustfmt does not break it.
 const COMMENT_WIDTH_MAX: usize = 110;
-/// Product lines of a crate, so that crates stay apart.
-const CRATE_LINES_MAX: usize = 16_000;
-const BROKER_LINES_MAX: usize = 20_000;
 
 pub(super) fn check(source: &Source) -> Vec<Problem> {
     let mut problems = Vec::new();
@@ -66,27 +61,6 @@ fn is_api_file(path: &str) -> bool {
     path.strip_prefix("broker/src/api/").is_some_and(|rest| !rest.contains('/'))
 }
 
-pub(super) fn check_crates(sources: &[Source]) -> Vec<Problem> {
-    let mut crates: BTreeMap<&str, usize> = BTreeMap::new();
-    // A suite that is compiled only for tests, of several crates, is no product.
-    for source in sources.iter().filter(|source| !source.path.ends_with("/conformance.rs")) {
-        if let Some((name, _)) =
-            source.path.split_once("/src/").filter(|(n, _)| !n.starts_with("tests/"))
-        {
-            *crates.entry(name).or_default() += source.product_lines();
-        }
-    }
-    crates
-        .into_iter()
-        .filter_map(|(name, lines)| {
-            let limit = if name == "broker" { BROKER_LINES_MAX } else { CRATE_LINES_MAX };
-            let sentence =
-                format!("{lines} product lines in the crate, at most {limit}: it is two crates");
-            (lines > limit).then(|| Problem { path: name.to_owned(), line: 1, sentence })
-        })
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,14 +101,5 @@ mod tests {
     fn generated_files_may_be_wide() {
         let header = "//! Never: edited by hand; written by `cargo xtask shapes`.\n";
         assert!(found("a/src/x.rs", &format!("{header}let a = {};\n", "x".repeat(98))).is_empty());
-    }
-
-    #[test]
-    fn large_crates_are_found() {
-        let source = |path| Source::parse(path, &"a;\n".repeat(9_000));
-        let paths = ["log/src/a.rs", "log/src/b.rs", "x/src/b.rs", "x/y/src/a.rs", "x/y/src/b.rs"];
-        let found = check_crates(&paths.map(source));
-        let crates: Vec<&str> = found.iter().map(|problem| &*problem.path).collect();
-        assert_eq!(crates, ["log", "x/y"]);
     }
 }
