@@ -156,8 +156,37 @@ impl RemoteConfig {
     }
 }
 
+/// Whether a store's address, or an endpoint, has a `USER:PASSWORD@` before a host. A secret key may contain
+/// `/`, so every `@` in an endpoint counts.
+#[must_use]
+pub fn has_user_info(address: &str) -> bool {
+    let (place, options) = address.split_once('?').unwrap_or((address, ""));
+    let (scheme, rest) = place.split_once("://").unwrap_or(("", place));
+    let in_place = match (scheme, rest.split_once('@')) {
+        (_, None) | ("file", _) => false,
+        ("http" | "https", _) => true,
+        // A prefix may contain `@`, but no bucket contains `:`.
+        (_, Some((before, _))) => {
+            before.split_once('/').is_none_or(|(bucket, _)| bucket.contains(':'))
+        }
+    };
+    in_place || options.contains('@')
+}
+
 impl StoreConfig {
     fn from_typed(typed: Typed<'_>) -> Result<Self, ConfigError> {
+        let store = Self::of_either_source(typed)?;
+        if has_user_info(&store.address) {
+            let reason = "an address holds no password, nor does an endpoint, because both are logged and \
+                          shown to clients: set the variables of the environment that the store's own tools \
+                          read, or the keys for credentials under rsm.config.storage.";
+            return Err(ConfigError::invalid(STORE, "[hidden]", reason));
+        }
+        Ok(store)
+    }
+
+    /// From `ottla.remote.store`, or else from the plugin's keys.
+    fn of_either_source(typed: Typed<'_>) -> Result<Self, ConfigError> {
         let address = typed.text(STORE)?;
         if address.is_empty() {
             return plugin::store(typed)?.ok_or_else(|| {
@@ -176,11 +205,6 @@ impl StoreConfig {
             let reason = "an address is s3://BUCKET, gs://BUCKET, az://CONTAINER or file:///DIR, with \
                           /PREFIX and ?region=… where they are needed";
             return Err(ConfigError::invalid(STORE, format!("{begun}…"), reason));
-        }
-        if address.split(['/', '?']).nth(2).is_some_and(|place| place.contains('@')) {
-            let reason = "an address holds no password: set the variables of the environment that the \
-                          store's own tools read, or the keys under rsm.config.storage.";
-            return Err(ConfigError::invalid(STORE, "[hidden]", reason));
         }
         let (prefix, credentials) = (plugin::prefix(typed), plugin::credentials(typed)?);
         Ok(Self { address, prefix, credentials, encryption: plugin::encryption(typed)? })

@@ -61,6 +61,17 @@ fn what_cannot_work_is_refused_with_its_cure() {
         (&[("ottla.remote.store", "bucket")], "an address is s3://BUCKET"),
         (&[("ottla.remote.store", "s3://")], "an address is s3://BUCKET"),
         (&[("ottla.remote.store", "s3://key:geheim@bucket")], "an address holds no password"),
+        (&[("ottla.remote.store", "s3://key:ge/heim@bucket")], "holds no password"),
+        (&[("ottla.remote.store", "s3://b?endpoint=http://key:geheim@host")], "holds no password"),
+        (
+            &[
+                class,
+                backend,
+                ("rsm.config.storage.s3.bucket.name", "b"),
+                ("rsm.config.storage.s3.endpoint.url", "https://key:geheim@host"),
+            ],
+            "holds no password",
+        ),
         (&[class, backend], "needs rsm.config.storage.s3.bucket.name"),
         (
             &[
