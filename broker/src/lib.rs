@@ -29,7 +29,7 @@ mod startup;
 mod visitor;
 mod wiring;
 
-pub use ottla_backup::{list_all as list_objects, report as backup};
+pub use ottla_backup::{list_all as list_objects, report as backup, status as backup_status};
 use ottla_broker_cluster as cluster;
 use ottla_broker_coordinators as coordinators;
 use ottla_broker_maintenance as maintenance;

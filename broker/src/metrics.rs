@@ -5,6 +5,7 @@
 //! broker: a partition is told of by its leader, a group by its coordinator, the cluster by the active
 //! controller, so that sums over all brokers are right.
 
+mod backup;
 mod coordinators;
 mod exposition;
 mod partitions;
@@ -52,6 +53,7 @@ impl Scraper {
         encode_broker(&mut out, services);
         partitions::encode(&mut out, services);
         tiers::encode(&mut out, services);
+        backup::encode(&mut out, services);
         self.quorum.encode(&mut out, services);
         coordinators::encode(&mut out, services);
         out.finish(format)

@@ -23,7 +23,7 @@ use self::secret::SecretArgs;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
-use crate::rows;
+use crate::{rows, store_status};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ClusterCommand {
@@ -173,6 +173,13 @@ async fn health(context: &Context) -> Result<Report, Failure> {
             let subject = format!("broker {}", broker.id);
             found.push(Finding::error(subject, format!("cannot be reached: {error}")));
         }
+    }
+    for (broker, status) in store_status::of_brokers(&client, &view).await {
+        found.extend(status.problem().map(|problem| Finding {
+            severity: if problem.is_error { "error" } else { "warning" },
+            subject: format!("broker {broker}"),
+            finding: format!("{}; {}", problem.cause, problem.cure),
+        }));
     }
     Ok(verdict(&found))
 }

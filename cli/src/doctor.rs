@@ -123,6 +123,7 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
                 dial_advertised((&client, knock), &view, &address, &mut steps).await;
                 steps.extend(controllers::look(&client, knock).await);
                 steps.extend(store::look(&client).await);
+                steps.extend(store::backup(&client, &view).await);
                 if let Some(topic) = &args.write {
                     steps.push(round_trip(&client, topic).await);
                 }

@@ -36,6 +36,7 @@ mod secure;
 mod select;
 mod server;
 mod settings;
+mod store_status;
 mod suggest;
 mod topic;
 mod txn;

@@ -55,6 +55,21 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.topic }} has closed segments, and none was copied to the object store for an hour: see `ottla doctor`"}
+      - alert: OttlaMetadataBackupOld
+        expr: ottla_remote_backup_age_seconds > 900
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "The metadata backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} old: `ottla cluster health` says why"}
+      - alert: OttlaObjectStoreLeaseLost
+        expr: ottla_remote_lease_held == 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} has no lease on the object store and uploads nothing: `ottla cluster health` says why"}
+      - alert: OttlaClusterReplaced
+        expr: ottla_remote_cluster_replaced == 1
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "Another cluster was restored from the object store of {{ $labels.instance }}: move the clients there and stop this one"}
       - alert: OttlaTransactionHangs
         expr: kafka_server_replicamanager_partitionswithlatetransactionscount > 0
         for: 15m

@@ -12,26 +12,34 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_broker_cluster::orders::Orders;
 use ottla_broker_coordinators::groups::{GroupService, OFFSETS_TOPIC};
 use ottla_broker_metadata::service::MetadataService;
 use ottla_broker_metadata::topics::Topics;
 use ottla_coordinator::metadata::{Backup, MetadataImage, topic_name};
-use ottla_objects::{ObjectStore, StoreError};
+use ottla_objects::{LeasedStore, ObjectStore as _, StoreError, Trouble};
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
+use ottla_platform::random::RandomSource;
 use ottla_platform::stop::Stopping;
-use ottla_protocol::model::{MonoTime, NodeId, Now, Offset, PartitionId, Timestamp};
+use ottla_protocol::model::{MonoTime, NodeId, Now, Offset, PartitionId};
 use ottla_tiering::Tiering;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
+use crate::marker::{self, Marker};
 use crate::node::{Committed, End, Known, Reader};
 use crate::packed;
 use crate::places::{self, Place};
+use crate::renewal::{self, Renewal};
 use crate::speaker::{self, LISTEN_EVERY, Listener};
-use crate::succession::Successor;
+use crate::status::Status;
+use crate::versions::{self, SPARE_VERSIONS};
 
 /// How often it is looked whether something is due.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// Uploads wait for the lease, so the first retries come sooner.
+const FIRST_RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Changes that follow each other go together.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
 /// What groups have committed since is read again after a restore.
@@ -46,7 +54,9 @@ const LAST_WORD_WITHIN: Duration = Duration::from_secs(2);
 /// What it takes to write the copy.
 #[derive(Debug)]
 pub struct Keeper {
-    pub store: Arc<dyn ObjectStore>,
+    pub store: Arc<LeasedStore>,
+    pub orders: Arc<Orders>,
+    pub random: Arc<RandomSource>,
     pub me: NodeId,
     pub metadata: Arc<MetadataService>,
     pub groups: Arc<GroupService>,
@@ -61,12 +71,27 @@ pub struct Keeper {
 /// How this broker stands with the store.
 #[derive(Debug, Default)]
 pub struct Standing {
-    /// Whether the store was away at the last attempt, which is told once, and which no stop waits for.
-    failing: AtomicBool,
+    state: Mutex<State>,
     speaks: AtomicBool,
 }
 
+#[derive(Debug, Default)]
+struct State {
+    /// Why the last attempt failed. It is logged once, and no stop waits for a store that fails.
+    failure: Option<StoreError>,
+    /// The cluster that has taken this one's place.
+    replaced_by: Option<String>,
+    /// When the store last had the current metadata, or this broker was not the one to write them.
+    metadata_saved: MonoTime,
+    /// When it last had this broker's current offsets.
+    offsets_saved: MonoTime,
+}
+
 impl Standing {
+    fn is_failing(&self) -> bool {
+        self.state.lock().failure.is_some()
+    }
+
     /// Whether this broker does in the store what one of them has to do for all. Two of them for a moment do
     /// no harm.
     #[must_use]
@@ -89,8 +114,9 @@ struct Done {
     /// When it was heard last whether the cluster is there, and still has its place.
     listened: Option<MonoTime>,
     listener: Listener,
-    /// The cluster that has taken this one's place.
-    taken_by: Option<String>,
+    marker: Marker,
+    /// The marker that the metadata named at the last renewal.
+    marker_id: Option<u64>,
     backup: Written,
     /// The end of the image that was looked at last.
     seen: Offset,
@@ -119,10 +145,16 @@ impl Written {
 impl Keeper {
     /// Keeps the copy until the broker stops.
     pub async fn run(self: Arc<Self>, mut stopping: Stopping) {
-        let mut done = Done::default();
+        let (mut done, mut retry_after) = (Done::default(), FIRST_RETRY_AFTER);
+        self.note_saved(self.clock.now().mono);
         loop {
             let looked = self.look(&mut done).await;
-            let was_failing = self.standing.failing.swap(looked.is_err(), Ordering::Relaxed);
+            let failure = looked.clone().err();
+            let was_failing =
+                std::mem::replace(&mut self.standing.state.lock().failure, failure).is_some();
+            let pause = if looked.is_ok() { LOOK_EVERY } else { retry_after };
+            retry_after =
+                if looked.is_ok() { FIRST_RETRY_AFTER } else { LOOK_EVERY.min(2 * pause) };
             match looked {
                 Ok(()) if was_failing => {
                     tracing::info!("the cluster's backup in the object store goes on");
@@ -135,22 +167,43 @@ impl Keeper {
                     tracing::warn!(%error, "the cluster's backup in the object store is not written");
                 }
             }
-            if stopping.pause(&self.clock, LOOK_EVERY).await.is_break() {
+            if stopping.pause(&self.clock, pause).await.is_break() {
                 break;
             }
         }
-        if !self.standing.failing.load(Ordering::Relaxed)
+        if !self.standing.is_failing()
             && let Ok(Err(error)) = timeout(LAST_WORD_WITHIN, self.end(&mut done)).await
         {
             tracing::debug!(%error, "the backup is as old as it was before the stop");
         }
     }
 
+    /// The state of the backup and of the lease, as this broker sees it.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        let (now, has_lease) = (self.clock.now().mono, self.store.lease().is_ok());
+        let state = self.standing.state.lock();
+        let failure = state.failure.as_ref();
+        Status {
+            backup_age_seconds: now.since(state.metadata_saved.min(state.offsets_saved)).as_secs(),
+            has_lease,
+            replaced_by: state.replaced_by.clone(),
+            failure: failure.map(|error| (error.cause.clone(), error.cure.clone())),
+            is_wrong_store: failure.is_some_and(|error| error.trouble == Trouble::WrongStore),
+        }
+    }
+
+    /// There is nothing to back up as of `now`.
+    fn note_saved(&self, now: MonoTime) {
+        let mut state = self.standing.state.lock();
+        (state.metadata_saved, state.offsets_saved) = (now, now);
+    }
+
     /// Writes down what this broker knows before it hands its groups over: where too few brokers are left to
     /// take them, nobody knows it any more.
     pub async fn hand_over(&self) {
         let (image, now, mut done) = (self.metadata.image(), self.clock.now(), Done::default());
-        let may_write = !self.tiering.rests() && !self.standing.failing.load(Ordering::Relaxed);
+        let may_write = self.store.lease().is_ok() && !self.standing.is_failing();
         if may_write && has_topics(&image, &done) {
             let writing = self.keep_node(&image, now, &mut done, Known::default());
             if let Ok(Err(error)) = timeout(LAST_WORD_WITHIN, writing).await {
@@ -162,10 +215,8 @@ impl Keeper {
     /// Whoever restores a cluster that was stopped has all of it, and need not wait and see.
     async fn end(&self, done: &mut Done) -> Result<(), StoreError> {
         let (image, now) = (self.metadata.image(), self.clock.now());
-        if done.taken_by.is_some() {
-            return Ok(());
-        }
-        let (cluster, has_some) = (image.cluster_id(), has_topics(&image, done));
+        self.store.lease()?;
+        let (cluster, has_some) = (&*places::backup_name(&image), has_topics(&image, done));
         if has_some {
             // Others have its groups by now, but may not have written them yet.
             let before = self.written_before(cluster).await;
@@ -178,16 +229,26 @@ impl Keeper {
         if has_some {
             self.keep_metadata(&image, now, done).await?;
         }
+        self.store.verify().await?;
+        // Without a heartbeat a restore starts at once, so no request of this broker may follow.
+        self.store.revoke(StoreError::new(
+            Trouble::Away,
+            "the broker is stopping",
+            "start it again",
+        ));
+        let store = self.store.unchecked();
         match is_last {
-            true => self.store.delete(&places::name(cluster, Place::Alive)).await,
+            true => store.delete(&places::name(cluster, Place::Alive)).await,
             // Whoever listens next goes on.
-            false => speaker::say_for_all(&*self.store, cluster, now.wall).await,
+            false => speaker::say_for_all(store, cluster, now.wall).await,
         }
     }
 
     /// What this broker wrote last, maybe before it was started.
     async fn written_before(&self, cluster: &str) -> Known {
-        let name = places::name(cluster, Place::Node(self.me));
+        let Ok(Some(name)) = versions::newest_node(&*self.store, (cluster, self.me)).await else {
+            return Known::default();
+        };
         let Ok(packed) = self.store.get_small(&name).await else { return Known::default() };
         let read = self.host.on_disk(move || {
             let mut before = Known::default();
@@ -205,11 +266,20 @@ impl Keeper {
     /// Does what is due.
     async fn look(&self, done: &mut Done) -> Result<(), StoreError> {
         let (image, now) = (self.metadata.image(), self.clock.now());
-        if done.listened.is_none_or(|at| now.mono.since(at) >= LISTEN_EVERY) {
-            self.listen(image.cluster_id(), now, done).await?;
-            done.listened = Some(now.mono);
+        let cluster = places::backup_name(&image);
+        let is_replaced = || self.standing.state.lock().replaced_by.is_some();
+        let is_urgent = (self.store.lease().is_err() && !is_replaced())
+            || image.store_marker() != done.marker_id;
+        if is_urgent || done.listened.is_none_or(|at| now.mono.since(at) >= LISTEN_EVERY) {
+            self.renew_lease(&cluster, done).await?;
         }
-        if done.taken_by.is_some() || !has_topics(&image, done) {
+        if is_replaced() {
+            return Ok(());
+        }
+        // The renewal may have taken long.
+        let (image, now) = (self.metadata.image(), self.clock.now());
+        if !has_topics(&image, done) {
+            self.note_saved(now.mono);
             return Ok(());
         }
         if self.standing.speaks() {
@@ -217,6 +287,9 @@ impl Keeper {
             if done.backup.is_due(now.mono, if has_changed { SETTLED_AFTER } else { ALL_EVERY }) {
                 self.keep_metadata(&image, now, done).await?;
             }
+        }
+        if !self.standing.speaks() || image.end() == done.seen {
+            self.standing.state.lock().metadata_saved = now.mono;
         }
         let coordinates = coordinated(&image, self.me);
         if !coordinates.is_subset(&done.coordinates) {
@@ -227,7 +300,7 @@ impl Keeper {
         if now.mono >= done.node_due {
             // Right after the start it may not have read its groups yet.
             let before = match done.node.at {
-                None => self.written_before(image.cluster_id()).await,
+                None => self.written_before(&cluster).await,
                 Some(_) => Known::default(),
             };
             self.keep_node(&image, now, done, before).await?;
@@ -235,34 +308,43 @@ impl Keeper {
         Ok(())
     }
 
-    /// Hears whether another cluster has taken this one's place, and speaks for this one if it is its turn:
-    /// also where there is no topic yet, since it may be about to restore some.
-    async fn listen(&self, cluster: &str, now: Now, done: &mut Done) -> Result<(), StoreError> {
-        self.look_for_successor(cluster, done).await?;
-        let speaks = done.taken_by.is_none()
-            && done.listener.turn(&*self.store, (cluster, self.me), now.wall).await?;
-        self.standing.speaks.store(speaks, Ordering::Relaxed);
-        Ok(())
-    }
-
-    /// Copying and deleting go on as long as the objects are this cluster's.
-    async fn look_for_successor(&self, me: &str, done: &mut Done) -> Result<(), StoreError> {
-        let successor = Successor::read(&*self.store, me).await?;
-        let by = successor.map(|of| of.cluster).filter(|by| by != me);
-        match &by {
-            None => self.tiering.go_on(),
-            Some(by) => {
-                self.tiering.rest();
-                if done.taken_by.is_none() {
-                    tracing::error!(
-                        cluster = by,
-                        "another cluster was restored from this one's object store and has taken its place: \
-                         nothing is copied there or deleted any more. Stop these brokers"
-                    );
-                }
+    /// Renews the lease, also where there is no topic yet: the cluster may be about to restore some.
+    async fn renew_lease(&self, cluster: &str, done: &mut Done) -> Result<(), StoreError> {
+        let context = marker::Context {
+            store: self.store.unchecked(),
+            metadata: &self.metadata,
+            topics: &self.topics,
+            orders: &self.orders,
+            random: &self.random,
+        };
+        let marker = done.marker.find(&context).await.inspect_err(|error| {
+            if error.trouble == Trouble::WrongStore {
+                self.store.revoke(error.clone());
             }
+        })?;
+        let (marker_id, now) = (self.metadata.image().store_marker(), self.clock.now());
+        let renewal =
+            renewal::renew((&self.store, marker), &mut done.listener, (cluster, self.me), now)
+                .await?;
+        (done.listened, done.marker_id) = (Some(now.mono), marker_id);
+        let (speaks, by) = match renewal {
+            Renewal::Granted { speaks } => (speaks, None),
+            Renewal::Replaced { by } => (false, Some(by)),
+        };
+        self.standing.speaks.store(speaks, Ordering::Relaxed);
+        let before = std::mem::replace(&mut self.standing.state.lock().replaced_by, by.clone());
+        let Some(by) = by else {
+            self.tiering.go_on();
+            return Ok(());
+        };
+        self.tiering.rest();
+        if before.is_none() {
+            tracing::error!(
+                cluster = by,
+                "another cluster was restored from this one's object store and has taken its place: \
+                 nothing is copied there or deleted any more. Stop these brokers"
+            );
         }
-        done.taken_by = by;
         Ok(())
     }
 
@@ -279,11 +361,16 @@ impl Keeper {
             pack_changed(before, &text, now.mono)
         });
         if let Some((written, packed)) = made.await? {
-            let name = places::name(image.cluster_id(), Place::Backup(now.wall));
+            let (cluster, place) = (places::backup_name(image), Place::Backup(now.wall));
+            let name = places::name(&cluster, place);
             self.store.put_small(&name, packed).await?;
             done.backup = written;
             tracing::debug!(name, "the cluster's metadata are in the object store");
-            self.thin_out(image.cluster_id()).await?;
+            versions::prune(&*self.store, &cluster, place, KEPT).await;
+            if done.listener.heartbeat.is_numbered() {
+                versions::prune(&*self.store, &cluster, Place::NumberedAlive(0), SPARE_VERSIONS)
+                    .await;
+            }
         }
         done.seen = image.end();
         Ok(())
@@ -296,18 +383,6 @@ impl Keeper {
     ) -> Result<T, StoreError> {
         let made = self.host.on_disk(work).await.map_err(|_| broken(&"making it panicked"))?;
         made.map_err(|error| broken(&error))
-    }
-
-    /// Deletes old backups.
-    async fn thin_out(&self, cluster: &str) -> Result<(), StoreError> {
-        let prefix = places::name(cluster, Place::Backup(Timestamp(0)));
-        let prefix = prefix.trim_end_matches('0');
-        let found = self.store.list(prefix, None).await?;
-        let too_many = found.len().saturating_sub(KEPT);
-        for old in &found[..too_many] {
-            self.store.delete(&old.name).await?;
-        }
-        Ok(())
     }
 
     async fn keep_node(
@@ -325,11 +400,12 @@ impl Keeper {
             pack_changed(before, &all.encode(&cluster, me, now.wall)?, now.mono)
         });
         if let Some((written, packed)) = made.await? {
-            let name = places::name(image.cluster_id(), Place::Node(self.me));
-            self.store.put_small(&name, packed).await?;
+            let cluster = places::backup_name(image);
+            versions::write_node(&*self.store, (&cluster, self.me), packed, now.wall).await?;
             done.node = written;
         }
         done.node_due = now.mono.plus(OFFSETS_EVERY);
+        self.standing.state.lock().offsets_saved = now.mono;
         Ok(())
     }
 }
@@ -381,8 +457,11 @@ fn has_topics(image: &MetadataImage, done: &Done) -> bool {
 }
 
 fn broken(cause: &dyn std::fmt::Display) -> StoreError {
-    let trouble = ottla_objects::Trouble::Source;
-    StoreError::new(trouble, format!("the backup cannot be made: {cause}"), "report this as a bug")
+    StoreError::new(
+        Trouble::Source,
+        format!("the backup cannot be made: {cause}"),
+        "report this as a bug",
+    )
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! ```text
 //!   one broker for all ─> backup-TIME   topics, settings, users, rights, quotas
 //!   each broker ────────> node-ID       offsets of groups, how far partitions are
-//!                            │ ottla/cluster/CLUSTERID/
+//!                            │ ottla/cluster/CLUSTERID_INCARNATION/
 //!   ottla cluster restore ─> active controller: found ─> stored ─> plan ─> offsets ─> topics
 //! ```
 //!
@@ -13,8 +13,11 @@
 
 mod desk;
 mod found;
+mod heartbeat;
 mod kafka;
 mod keeper;
+mod listing;
+mod marker;
 mod node;
 mod offsets;
 mod packed;
@@ -22,12 +25,15 @@ mod places;
 mod plan;
 mod probe;
 mod refusal;
+mod renewal;
 pub mod report;
 mod restorer;
 mod speaker;
+pub mod status;
 mod stored;
 mod succession;
+mod versions;
 
-pub use found::list_all;
 pub use keeper::{Keeper, Standing};
+pub use listing::list_all;
 pub use restorer::{Means, Restorer};

@@ -5,6 +5,7 @@
 
 use std::fmt::Write as _;
 
+use ottla_coordinator::metadata::MetadataImage;
 use ottla_protocol::model::{NodeId, Timestamp};
 
 /// Below it every cluster has a folder.
@@ -14,6 +15,10 @@ const BACKUP: &str = "backup-";
 const NODE: &str = "node-";
 const ALIVE: &str = "alive";
 const SUCCESSOR: &str = "successor";
+const NUMBERED_ALIVE: &str = "alive-";
+const MARKER: &str = "store-";
+/// The digits of a number in a name, which make names sort as their numbers do.
+const NUMBER_DIGITS: usize = 20;
 const CHECK: &str = "check-";
 
 /// One of a cluster's objects.
@@ -23,12 +28,44 @@ pub(crate) enum Place {
     Backup(Timestamp),
     /// What one broker knew last: offsets of groups, and how far its partitions were.
     Node(NodeId),
+    /// The same as of some time, in a bucket that refuses to replace objects.
+    NumberedNode(NodeId, Timestamp),
     /// Written again and again while the cluster lives.
     Alive,
+    /// The same, in a bucket that refuses to replace objects.
+    NumberedAlive(u64),
+    /// Identifies the store to the cluster.
+    Marker(u64),
     /// Which cluster took this one's place.
     Successor,
     /// Written, read and deleted by whoever wants to know whether that works; each has a number of its own.
     Check(u64),
+}
+
+/// The name of a cluster in the store: its id and its incarnation, so that two clusters with one id never
+/// share a folder. A cluster from before incarnations keeps its id alone.
+#[must_use]
+pub(crate) fn backup_name(image: &MetadataImage) -> String {
+    match image.incarnation() {
+        Some(incarnation) => format!("{}_{incarnation:016x}", image.cluster_id()),
+        None => image.cluster_id().to_owned(),
+    }
+}
+
+/// Whether a name from [`backup_name`] belongs to a cluster with this id.
+#[must_use]
+pub(crate) fn has_cluster_id(name: &str, id: &str) -> bool {
+    let is_incarnation =
+        |text: &str| text.len() == 16 && text.bytes().all(|of| of.is_ascii_hexdigit());
+    name == id || name.rsplit_once('_').is_some_and(|(of, rest)| of == id && is_incarnation(rest))
+}
+
+/// The common prefix of all objects that differ from a numbered one only in their number.
+#[must_use]
+pub(crate) fn series(cluster: &str, numbered: Place) -> String {
+    let mut name = name(cluster, numbered);
+    name.truncate(name.len().saturating_sub(NUMBER_DIGITS));
+    name
 }
 
 /// The folder of a cluster.
@@ -54,6 +91,9 @@ pub(crate) fn name(cluster: &str, place: Place) -> String {
     match place {
         Place::Backup(taken) => format!("{folder}{BACKUP}{:020}", taken.0.max(0)),
         Place::Node(node) => format!("{folder}{NODE}{node}"),
+        Place::NumberedNode(node, at) => format!("{folder}{NODE}{node}-{:020}", at.0.max(0)),
+        Place::NumberedAlive(number) => format!("{folder}{NUMBERED_ALIVE}{number:020}"),
+        Place::Marker(id) => format!("{folder}{MARKER}{id:016x}"),
         Place::Alive => format!("{folder}{ALIVE}"),
         Place::Successor => format!("{folder}{SUCCESSOR}"),
         Place::Check(number) => format!("{folder}{CHECK}{number:016x}"),
@@ -70,7 +110,14 @@ pub(crate) fn parse(text: &str) -> Option<(String, Place)> {
         SUCCESSOR => Place::Successor,
         _ => match file.split_at_checked(file.find('-')? + 1)? {
             (BACKUP, taken) => Place::Backup(Timestamp(taken.parse().ok()?)),
-            (NODE, node) => Place::Node(NodeId(node.parse().ok()?)),
+            (NODE, node) => match node.split_once('-') {
+                Some((node, at)) => {
+                    Place::NumberedNode(NodeId(node.parse().ok()?), Timestamp(at.parse().ok()?))
+                }
+                None => Place::Node(NodeId(node.parse().ok()?)),
+            },
+            (NUMBERED_ALIVE, number) => Place::NumberedAlive(number.parse().ok()?),
+            (MARKER, id) => Place::Marker(u64::from_str_radix(id, 16).ok()?),
             (CHECK, number) => Place::Check(u64::from_str_radix(number, 16).ok()?),
             _ => return None,
         },
@@ -102,7 +149,10 @@ mod tests {
             let all = [
                 Place::Backup(Timestamp(1_766_382_000_000)),
                 Place::Node(NodeId(3)),
+                Place::NumberedNode(NodeId(3), Timestamp(7)),
                 Place::Alive,
+                Place::NumberedAlive(7),
+                Place::Marker(7),
                 Place::Successor,
                 Place::Check(u64::MAX / 3),
             ];

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_objects::ObjectStore;
+use ottla_objects::{ObjectStore, StoreError};
 use ottla_platform::clock::Clock;
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{MonoTime, Timestamp};
@@ -29,9 +29,18 @@ impl StoreTime {
     /// The store's; or it does not show what was written.
     pub(crate) async fn read(
         store: &dyn ObjectStore,
-        (clock, random): (&Clock, &RandomSource),
+        means: (&Clock, &RandomSource),
         cluster: &str,
     ) -> Result<Self, Stopped> {
+        Self::probe(store, means, cluster).await.map(|(time, _)| time)
+    }
+
+    /// As [`Self::read`], with the store's refusal to delete, if any: a restore deletes nothing.
+    pub(crate) async fn probe(
+        store: &dyn ObjectStore,
+        (clock, random): (&Clock, &RandomSource),
+        cluster: &str,
+    ) -> Result<(Self, Option<StoreError>), Stopped> {
         let name = places::name(cluster, Place::Check(random.next_u64()));
         let text = Bytes::from(format!("{{\"at\":{}}}\n", clock.now().wall));
         store.put_small(&name, text.clone()).await?;
@@ -39,10 +48,13 @@ impl StoreTime {
         let read = store.get_small(&name).await;
         let found = store.list(&name, None).await;
         // Whatever came of it, nothing is to stay.
-        store.delete(&name).await?;
+        let refusal = match store.delete(&name).await {
+            Err(error) if !error.is_refused() => return Err(error.into()),
+            deleted => deleted.err(),
+        };
         let found = found?.into_iter().find(|found| found.name == name);
         match found {
-            Some(found) if read? == text => Ok(Self { read: found.written, at }),
+            Some(found) if read? == text => Ok((Self { read: found.written, at }, refusal)),
             _ => {
                 let cure = "use a store that shows an object as soon as it is written";
                 Err(Stopped::new("the object store does not give back what was written", cure))
@@ -88,6 +100,10 @@ pub(crate) mod tests {
         assert_eq!(store.names(), ["x"], "nothing of it stays");
         let after = Timestamp(written.0 + 5_000);
         assert_eq!(time.since(after, later), Duration::from_secs(2), "of one that is younger");
+
+        store.set_faults(Faults { write_once: true, ..Faults::default() });
+        let (_, refusal) = StoreTime::probe(&store, (&clock, &random), "me").await.unwrap();
+        assert!(refusal.is_some(), "a store that refuses to delete still tells the time");
 
         store.set_faults(Faults { late: Duration::from_secs(1), ..Faults::default() });
         let refused = StoreTime::read(&store, (&clock, &random), "me").await.unwrap_err();

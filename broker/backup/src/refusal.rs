@@ -13,6 +13,8 @@ pub(crate) enum Refusal {
     Unknown { wanted: String, others: String },
     #[error("there are backups of several clusters in this store: {0}")]
     Several(String),
+    #[error("no backup is as old as --as-of asks; the store has {0}")]
+    NoneSoOld(String),
     #[error("the store has the backup of a lost cluster with this one's id, {0}")]
     SameId(String),
     #[error("cluster {of} was restored as cluster {by} already, which has gone on since")]
@@ -34,9 +36,10 @@ impl Refusal {
                 "check ottla.remote.store: bucket and prefix have to be those of the lost cluster".to_owned()
             }
             Self::Unknown { .. } | Self::Several(_) => "name one of them with --cluster".to_owned(),
+            Self::NoneSoOld(_) => "give a later time, or none".to_owned(),
             Self::SameId(_) => {
-                "start the brokers with empty folders and another ottla.cluster.id (CLUSTER_ID in a container) \
-                 or none; if you have only just deleted this cluster's topics, say this again in a minute"
+                "an earlier release formed this cluster: start the brokers again with empty folders; if you \
+                 have only just deleted this cluster's topics, say this again in a minute"
                     .to_owned()
             }
             Self::Succeeded { by, .. } => format!("restore that one: --cluster {by}"),

@@ -27,6 +27,9 @@ pub struct Question {
     /// Which of several clusters in it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
+    /// Use the newest backup from this time or before, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<i64>,
     /// Only say what would come.
     #[serde(default)]
     pub dry_run: bool,
@@ -65,6 +68,9 @@ pub struct Progress {
 pub struct Report {
     /// The lost cluster; `None` for a Kafka, which leaves no id.
     pub cluster: Option<String>,
+    /// Its name in the store, which tells it from other clusters with that id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<String>,
     /// When its backup was written, in milliseconds since 1970.
     pub taken: Option<i64>,
     pub topics: Vec<TopicReport>,

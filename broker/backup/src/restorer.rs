@@ -23,19 +23,18 @@ use ottla_objects::{ObjectStore, StoreError};
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::random::RandomSource;
-use ottla_protocol::model::{MonoTime, NodeId, PartitionId, Uuid};
+use ottla_protocol::model::{MonoTime, NodeId, PartitionId, Timestamp, Uuid};
 
 use crate::desk::Desk;
 use crate::found::{self, Left};
 use crate::offsets::Commits;
-use crate::places::{self, Place};
 use crate::plan::{self, AllStored, Lost, Plan};
 use crate::probe::StoreTime;
 use crate::refusal::{Refusal, Stopped};
 use crate::report::{Answer, Progress, Question, Report};
 use crate::speaker::SILENT_AFTER;
 use crate::stored::Partition;
-use crate::{kafka, packed, succession};
+use crate::{kafka, marker, packed, places, succession};
 
 /// Partitions that are looked at side by side.
 const AT_ONCE: usize = 32;
@@ -86,7 +85,7 @@ impl Restorer {
         tokio::spawn(async move {
             let done = match question.check {
                 // It is there, and does what it is asked to.
-                true => restorer.store_time().await.map(|_| Report::default()),
+                true => restorer.check_store().await.map(|()| Report::default()),
                 false => restorer.run(&question).await,
             };
             let answer = match done {
@@ -116,7 +115,22 @@ impl Restorer {
 
     async fn store_time(&self) -> Result<StoreTime, Stopped> {
         let Means { store, clock, random, metadata, .. } = &self.means;
-        StoreTime::read(&**store, (clock, random), metadata.image().cluster_id()).await
+        let image = metadata.image();
+        marker::check(&**store, &image).await?;
+        StoreTime::read(&**store, (clock, random), &places::backup_name(&image)).await
+    }
+
+    async fn check_store(&self) -> Result<(), Stopped> {
+        let Means { store, clock, random, metadata, .. } = &self.means;
+        let image = metadata.image();
+        marker::check(&**store, &image).await?;
+        let me = places::backup_name(&image);
+        let Some(refusal) = StoreTime::probe(&**store, (clock, random), &me).await?.1 else {
+            return Ok(());
+        };
+        let cause =
+            format!("uploads and restores work, but retention frees no space: {}", refusal.cause);
+        Err(Stopped::new(cause, refusal.cure))
     }
 
     /// Has something made that would hold up others.
@@ -131,18 +145,18 @@ impl Restorer {
     async fn run(&self, question: &Question) -> Result<Report, Stopped> {
         let Means { store, clock, metadata, .. } = &self.means;
         let image = metadata.image();
-        let me = image.cluster_id();
+        let (me, as_of) = (&*places::backup_name(&image), question.as_of.map(Timestamp));
         self.step("looks for backups", 0);
         let time = self.store_time().await?;
         let clusters = found::clusters(&**store).await?;
         self.check_id(&image, clusters.get(me)).await?;
-        let chosen = match found::choose(&clusters, me, question.cluster.as_deref()) {
+        let chosen = match found::choose(&clusters, me, question.cluster.as_deref(), as_of) {
             Ok(chosen) => Some(chosen),
-            Err(Refusal::Nothing) if question.cluster.is_none() => None,
+            Err(Refusal::Nothing) if question.cluster.is_none() && as_of.is_none() => None,
             Err(refusal) => return Err(refusal.into()),
         };
         let mut lost = match &chosen {
-            Some(cluster) => self.read(cluster, &clusters[cluster]).await?,
+            Some(cluster) => self.read(cluster, &clusters[cluster], as_of).await?,
             None => {
                 let (partitions, notes) =
                     kafka::read(&**store, (time, clock.now().mono), question.dry_run).await?;
@@ -164,14 +178,17 @@ impl Restorer {
         let stored = self.look(&mut lost, question.dry_run).await?;
         let now = clock.now().wall;
         let plan = self.made(move || plan::plan(lost, &stored, now)).await?;
-        self.carry_out(plan, line, question.dry_run).await
+        let report = self.carry_out(plan, line, question.dry_run).await?;
+        Ok(Report { backup: chosen, ..report })
     }
 
-    /// Whoever starts new brokers with all settings of the lost ones gives them its id, too. Then its backup
-    /// passes for this cluster's own, and nobody can tell whether it lives: both would speak in one place.
+    /// A cluster without an incarnation shares its folder with a lost one of the same id. Then that backup
+    /// passes for this cluster's own, and nobody can tell whether the lost one lives.
     async fn check_id(&self, image: &MetadataImage, own: Option<&Left>) -> Result<(), Stopped> {
-        let Some(own) = own.filter(|_| !has_topics(image)) else { return Ok(()) };
-        let backup = self.newest(own, &mut Vec::new()).await?;
+        let Some(own) = own.filter(|_| image.incarnation().is_none() && !has_topics(image)) else {
+            return Ok(());
+        };
+        let backup = self.newest(own, None, &mut Vec::new()).await?;
         match backup.is_some_and(|backup| has_topics(&backup.image)) {
             true => Err(Refusal::SameId(image.cluster_id().to_owned()).into()),
             false => Ok(()),
@@ -182,9 +199,10 @@ impl Restorer {
     async fn newest(
         &self,
         left: &Left,
+        as_of: Option<Timestamp>,
         notes: &mut Vec<String>,
     ) -> Result<Option<Backup>, Stopped> {
-        for (_, name) in &left.backups {
+        for (_, name) in left.backups_until(as_of) {
             let packed = self.means.store.get_small(name).await?;
             let read = self.made(move || {
                 let text = packed::unpack(&packed).map_err(|error| error.to_string());
@@ -199,20 +217,30 @@ impl Restorer {
     }
 
     /// The newest backup that can be read, and what brokers knew last.
-    async fn read(&self, cluster: &str, left: &Left) -> Result<Lost, Stopped> {
+    async fn read(
+        &self,
+        cluster: &str,
+        left: &Left,
+        as_of: Option<Timestamp>,
+    ) -> Result<Lost, Stopped> {
         self.step(format!("reads the backup of cluster {cluster}"), 0);
         let store = &*self.means.store;
-        let mut lost = Lost { cluster: Some(cluster.to_owned()), ..Lost::default() };
-        if let Some(backup) = self.newest(left, &mut lost.notes).await? {
+        let mut lost = Lost::default();
+        if let Some(backup) = self.newest(left, as_of, &mut lost.notes).await? {
+            lost.cluster = Some(backup.image.cluster_id().to_owned());
             (lost.taken, lost.image) = (Some(backup.taken), backup.image);
         }
         if lost.taken.is_none() {
             let cure = "restore with the release that wrote it";
             return Err(Stopped::new(lost.notes.join("; "), cure));
         }
-        for node in &left.nodes {
-            let name = places::name(cluster, Place::Node(*node));
-            let (packed, mut known) = (store.get_small(&name).await?, lost.known);
+        if left.backups_until(as_of).count() < left.backups.len() {
+            let note = "newer backups are left out: records and offsets of groups are the latest there are, and \
+                        the objects of topics that were created later stay in the store, unused";
+            lost.notes.push(note.to_owned());
+        }
+        for name in left.nodes.values().map(|found| &found.name) {
+            let (packed, mut known) = (store.get_small(name).await?, lost.known);
             let added = self.made(move || {
                 let text = packed::unpack(&packed).map_err(|error| error.to_string());
                 let added = text.and_then(|text| known.add(&text).map_err(|of| of.to_string()));

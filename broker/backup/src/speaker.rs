@@ -8,11 +8,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_objects::{ObjectStore, StoreError};
+use ottla_objects::{LEASE_DURATION, ObjectStore, StoreError};
 use ottla_platform::clock::Clock;
-use ottla_protocol::model::{NodeId, Timestamp};
+use ottla_protocol::model::{NodeId, Now, Timestamp};
+use serde::Deserialize;
 
-use crate::places::{self, Place};
+use crate::heartbeat::{self, Heartbeat};
 use crate::probe::StoreTime;
 use crate::refusal::Refusal;
 
@@ -23,6 +24,11 @@ pub(crate) const LISTEN_EVERY: Duration = Duration::from_secs(45);
 /// A cluster that was not heard for so long is lost: three words of it are missing.
 pub(crate) const SILENT_AFTER: Duration = Duration::from_secs(150);
 const _: () = assert!(SILENT_AFTER.as_secs() > 3 * LISTEN_EVERY.as_secs());
+// A request that was sent just before a lease expired has time to arrive.
+const _: () = assert!(SILENT_AFTER.as_secs() >= LEASE_DURATION.as_secs() + 30);
+/// A lease that counts from an older read than this could expire before its next renewal.
+const PREVIOUS_READ_MAX: Duration = Duration::from_secs(55);
+const _: () = assert!(2 * PREVIOUS_READ_MAX.as_secs() < LEASE_DURATION.as_secs());
 /// How often it is looked at one that spoke lately.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
@@ -38,15 +44,21 @@ pub(crate) async fn say_for_all(
     cluster: &str,
     now: Timestamp,
 ) -> Result<(), StoreError> {
-    store.put_small(&places::name(cluster, Place::Alive), word(ANYBODY, now)).await
+    Heartbeat::default().write(store, cluster, (word(ANYBODY, now), now)).await
 }
 
 fn word(node: NodeId, now: Timestamp) -> Bytes {
-    format!("{}{now}}}\n", head(node)).into()
+    format!("{{\"node\":{node},\"at\":{now}}}\n").into()
 }
 
-fn head(node: NodeId) -> String {
-    format!("{{\"node\":{node},\"at\":")
+/// The broker that a heartbeat names as the speaker.
+fn speaker_in(word: &[u8]) -> Option<NodeId> {
+    #[derive(Deserialize)]
+    struct Word {
+        node: i32,
+    }
+    let node = NodeId(serde_json::from_slice::<Word>(word).ok()?.node);
+    (node != ANYBODY).then_some(node)
 }
 
 /// Waits until it is certain that a cluster is lost.
@@ -58,19 +70,17 @@ pub(crate) async fn is_lost(
     (clock, time): (&Clock, StoreTime),
     cluster: &str,
 ) -> Result<Result<(), Refusal>, StoreError> {
-    let name = places::name(cluster, Place::Alive);
     let mut first = None;
     loop {
-        let found = store.list(&name, None).await?;
-        let Some(spoke) = found.into_iter().find(|found| found.name == name) else {
+        let Some(written) = heartbeat::last_written(store, cluster).await? else {
             return Ok(Ok(()));
         };
-        if first.is_some_and(|first| first != spoke.written) {
+        if first.is_some_and(|first| first != written) {
             return Ok(Err(Refusal::Alive(cluster.to_owned())));
         }
-        first = Some(spoke.written);
+        first = Some(written);
         let now = clock.now().mono;
-        if time.since(spoke.written, now) >= SILENT_AFTER {
+        if time.since(written, now) >= SILENT_AFTER {
             return Ok(Ok(()));
         }
         clock.sleep_until(now.plus(LOOK_EVERY)).await;
@@ -80,11 +90,22 @@ pub(crate) async fn is_lost(
 /// What one broker has heard.
 #[derive(Debug, Default)]
 pub(crate) struct Listener {
-    last: Option<Bytes>,
+    pub heartbeat: Heartbeat,
+    /// The heartbeat that this broker read or wrote last, and a time before that request.
+    last: Option<(Bytes, Now)>,
+}
+
+/// The result of [`Listener::turn`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Turn {
+    /// Whether this broker is the speaker.
+    pub speaks: bool,
+    /// The store has a heartbeat that was written at this time or later.
+    pub heartbeat_since: Now,
 }
 
 impl Listener {
-    /// Listens, and speaks unless another broker has since the last time; answers whether it did.
+    /// Reads the heartbeat, and writes it unless another broker has done so recently.
     ///
     /// # Errors
     /// The store's.
@@ -92,26 +113,31 @@ impl Listener {
         &mut self,
         store: &dyn ObjectStore,
         (cluster, me): (&str, NodeId),
-        now: Timestamp,
-    ) -> Result<bool, StoreError> {
-        let name = places::name(cluster, Place::Alive);
-        let heard = match store.get_small(&name).await {
-            Ok(word) => Some(word),
-            Err(error) if error.is_absent() => None,
-            Err(error) => return Err(error),
+        now: Now,
+    ) -> Result<Turn, StoreError> {
+        let heard = self.heartbeat.read(store, cluster).await?.unwrap_or_default();
+        let other = speaker_in(&heard).filter(|node| *node != me);
+        let speaker = match (other, &self.last) {
+            (None, _) => me,
+            (Some(_), Some((last, at)))
+                if *last == heard && now.mono.since(at.mono) >= LISTEN_EVERY =>
+            {
+                me
+            }
+            (Some(_), Some((last, at)))
+                if *last != heard && now.mono.since(at.mono) <= PREVIOUS_READ_MAX =>
+            {
+                let turn = Turn { speaks: false, heartbeat_since: *at };
+                self.last = Some((heard, now));
+                return Ok(turn);
+            }
+            // The heartbeat's age is unknown. Writing it in the speaker's name leaves the roles as they are.
+            (Some(other), _) => other,
         };
-        let speaks = self.has_to_speak(me, heard.as_deref());
-        self.last = heard;
-        if speaks {
-            store.put_small(&name, word(me, now)).await?;
-        }
-        Ok(speaks)
-    }
-
-    fn has_to_speak(&self, me: NodeId, heard: Option<&[u8]>) -> bool {
-        let is_of =
-            |node: NodeId| heard.is_some_and(|word| word.starts_with(head(node).as_bytes()));
-        heard.is_none() || is_of(me) || is_of(ANYBODY) || heard == self.last.as_deref()
+        let word = word(speaker, now.wall);
+        self.heartbeat.write(store, cluster, (word.clone(), now.wall)).await?;
+        self.last = Some((word, now));
+        Ok(Turn { speaks: speaker == me, heartbeat_since: now })
     }
 }
 
@@ -120,7 +146,7 @@ mod tests {
     use std::sync::Arc;
 
     use ottla_objects::memory::{Faults, MemoryStore};
-    use ottla_platform::clock::ManualClock;
+    use ottla_platform::clock::{ManualClock, TimeSource as _};
     use ottla_platform::random::RandomSource;
 
     use super::*;
@@ -129,29 +155,56 @@ mod tests {
     struct Brokers {
         stores: Vec<MemoryStore>,
         listeners: Vec<Listener>,
-        turns: i64,
+        clock: Arc<ManualClock>,
     }
 
     impl Brokers {
         async fn turn(&mut self) -> Vec<usize> {
             let mut spoke = Vec::new();
+            self.clock.advance(LISTEN_EVERY);
             for (at, (store, listener)) in self.stores.iter().zip(&mut self.listeners).enumerate() {
-                self.turns += 1;
-                let (me, now) = (NodeId(at as i32), Timestamp(self.turns));
-                if listener.turn(store, ("c", me), now).await.unwrap_or(false) {
+                self.clock.advance(Duration::from_millis(1));
+                let (me, now) = (NodeId(at as i32), self.clock.now());
+                let Ok(turn) = listener.turn(store, ("c", me), now).await else { continue };
+                let written = heartbeat::last_written(store, "c").await.unwrap();
+                assert!(
+                    Some(turn.heartbeat_since.wall) <= written,
+                    "a lease would outlast the heartbeat"
+                );
+                assert!(now.mono.since(turn.heartbeat_since.mono) <= PREVIOUS_READ_MAX);
+                if turn.speaks {
                     spoke.push(at);
                 }
             }
             spoke
         }
+
+        fn new() -> Self {
+            let clock = Arc::new(ManualClock::default());
+            let first = MemoryStore::new(clock.clone(), 1);
+            let stores = vec![first.another(2), first.another(3), first];
+            let listeners = stores.iter().map(|_| Listener::default()).collect();
+            Self { stores, listeners, clock }
+        }
+    }
+
+    #[tokio::test]
+    async fn heartbeats_go_on_in_a_write_once_bucket() {
+        let mut brokers = Brokers::new();
+        for store in &brokers.stores {
+            store.set_faults(Faults { write_once: true, ..Faults::default() });
+        }
+        for _ in 0..3 {
+            brokers.turn().await;
+        }
+        for _ in 0..3 {
+            assert_eq!(brokers.turn().await.len(), 1);
+        }
     }
 
     #[tokio::test]
     async fn one_speaks_and_the_next_goes_on_when_it_is_away() {
-        let first = MemoryStore::new(Arc::new(ManualClock::default()), 1);
-        let stores = vec![first.another(2), first.another(3), first];
-        let listeners = stores.iter().map(|_| Listener::default()).collect();
-        let mut brokers = Brokers { stores, listeners, turns: 0 };
+        let mut brokers = Brokers::new();
         assert_eq!(brokers.turn().await, [0]);
         assert_eq!(brokers.turn().await, [0]);
 

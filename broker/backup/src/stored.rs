@@ -19,7 +19,7 @@ use ottla_remote::takeover::take_over;
 use ottla_remote::{DataKey, List, ListId, Manifest, Note, ObjectKind, Page, Segment};
 use ottla_storage::leader_epoch::LeaderEpochCache;
 
-use crate::found::list_all;
+use crate::listing::list_all;
 use crate::plan::Stored;
 
 /// Manifests that are read side by side.
@@ -216,16 +216,15 @@ impl Partition {
         if contents.list.is_empty() {
             return Ok(None);
         }
-        if contents.root.is_none() {
-            for (id, page) in &contents.pages {
-                let name = names::page(self.id, self.partition, *id);
-                store.put_small(&name, page.encode()).await?;
-            }
-            let root = ListId { generation: contents.generation + 1, id: random.next_uuid() };
-            let name = names::list(self.id, self.partition, root);
-            store.put_small(&name, contents.list.encode()).await?;
-            (contents.root, contents.generation) = (Some(root), root.generation);
+        // Always a new list: the lost cluster's mark names the old one, and would have it deleted.
+        for (id, page) in &contents.pages {
+            let name = names::page(self.id, self.partition, *id);
+            store.put_small(&name, page.encode()).await?;
         }
+        let root = ListId { generation: contents.generation + 1, id: random.next_uuid() };
+        let name = names::list(self.id, self.partition, root);
+        store.put_small(&name, contents.list.encode()).await?;
+        (contents.root, contents.generation) = (Some(root), root.generation);
         Ok(contents.stored())
     }
 }

@@ -108,7 +108,7 @@ pub(crate) async fn take_place(
     for _ in 0..LINE_MAX {
         let last = last_in_line(store, cluster).await?;
         if last == me {
-            return Ok(Ok(()));
+            return await_leases(store, (clock, time), (cluster, me)).await;
         }
         if let Err(refusal) = speaker::is_lost(store, (clock, time), &last).await? {
             return Ok(Err(refusal));
@@ -117,11 +117,34 @@ pub(crate) async fn take_place(
         let now = clock.now().wall;
         speaker::say_for_all(store, me, now).await?;
         if Successor::new(me, now).claim(store, &last).await? {
-            return Ok(Ok(()));
+            return await_leases(store, (clock, time), (cluster, me)).await;
         }
         // Somebody else was faster, and is the last one now.
     }
     Ok(Err(Refusal::Alive(cluster.to_owned())))
+}
+
+/// Waits until no predecessor of `me` can hold a lease: one may have renewed it just before its successor was
+/// written. Each of its brokers writes at most one more heartbeat before it sees the successor.
+async fn await_leases(
+    store: &dyn ObjectStore,
+    (clock, time): (&Clock, StoreTime),
+    (cluster, me): (&str, &str),
+) -> Result<Result<(), Refusal>, StoreError> {
+    let deadline = clock.now().mono.plus(2 * speaker::SILENT_AFTER);
+    let mut predecessor = cluster.to_owned();
+    for _ in 0..LINE_MAX {
+        while let Err(alive) = speaker::is_lost(store, (clock, time), &predecessor).await? {
+            if clock.now().mono >= deadline {
+                return Ok(Err(alive));
+            }
+        }
+        match Successor::read(store, &predecessor).await? {
+            Some(next) if next.cluster != me => predecessor = next.cluster,
+            _ => break,
+        }
+    }
+    Ok(Ok(()))
 }
 
 /// Makes sure that `me` still has the place of `cluster`: it may have stood still for so long that it was

@@ -30,6 +30,8 @@ pub(crate) enum Order {
     FormAnew { topic: u128, partition: i32, partition_epoch: i32, leader: i32, epoch: i32 },
     /// The objects of topics that are gone are deleted from the second tier.
     ForgetTiers { topics: Vec<u128> },
+    /// A broker wrote the marker object that identifies the object store.
+    SetStoreMarker { marker: u64, replaces: Option<u64> },
     /// Log directories of the broker that says so have failed (BrokerHeartbeat's `offlineLogDirs`).
     DirectoriesFailed { directories: Vec<u128> },
 }

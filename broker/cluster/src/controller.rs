@@ -14,7 +14,7 @@ use ottla_coordinator::metadata::{
     AllocateProducerIds, AssignDirectories, BrokerRecord, BrokerSessions, BrokerState,
     ChangeBrokerState, CompleteReassignment, ControllerError, CreateTopics, DirectoryAssignment,
     ForgetTiers, FormAnew, FormCluster, Heartbeat, Intent, NewTopic, RegisterBroker,
-    TakeDirectoriesOffline, Validation,
+    SetStoreMarker, TakeDirectoriesOffline, Validation,
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
@@ -196,6 +196,10 @@ impl ControllerService {
             Order::ForgetTiers { topics } => {
                 let topics = topics.into_iter().map(Uuid::from_u128).collect();
                 self.metadata.submit(ForgetTiers { topics }).await?;
+                OrderAnswer::Accepted
+            }
+            Order::SetStoreMarker { marker, replaces } => {
+                self.metadata.submit(SetStoreMarker { marker, replaces }).await?;
                 OrderAnswer::Accepted
             }
             Order::AssignDirectories { replicas } => {

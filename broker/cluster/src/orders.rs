@@ -149,6 +149,20 @@ impl Orders {
         self.order(&Order::ForgetTiers { topics }, ORDER_WITHIN).await.map(drop)
     }
 
+    /// Proposes the marker object that identifies the object store. The metadata then show which one counts.
+    ///
+    /// # Errors
+    /// As `order`; also if the controller runs a release that does not know the request.
+    pub async fn set_store_marker(
+        &self,
+        marker: u64,
+        replaces: Option<u64>,
+    ) -> Result<(), ErrorCode> {
+        // The caller retries, and must renew its lease meanwhile.
+        let timeout = Duration::from_millis(500);
+        self.order(&Order::SetStoreMarker { marker, replaces }, timeout).await.map(drop)
+    }
+
     /// Creates topics that a client named and that do not exist; gives those that could not be.
     pub async fn create_missing(&self, names: Vec<String>) -> Vec<(String, ErrorCode)> {
         let order = Order::CreateMissing { names: names.clone() };

@@ -78,8 +78,26 @@ impl Cloud {
         move |error| explain(&error, &self.place, name)
     }
 
+    /// The path of an object that is about to be changed. `object_store` would create a missing folder, and
+    /// report a delete in it as done.
+    async fn path_to_change(&self, name: &str) -> Result<Path, StoreError> {
+        if let Own::Folder(root, host) = &self.own {
+            let root = root.clone();
+            let found = host.on_disk(move || std::fs::metadata(root)).await;
+            let found = found.map_err(std::io::Error::other).flatten();
+            found.map_err(|error| explain_io(&error, &self.place))?;
+        }
+        self.path(name)
+    }
+
     async fn put_whole(&self, name: &str, whole: PutPayload) -> Result<(), StoreError> {
-        self.objects.put(&self.path(name)?, whole).await.map(drop).map_err(self.told(name))
+        let put = self.objects.put(&self.path_to_change(name).await?, whole.clone()).await;
+        let Err(error) = put.map_err(self.told(name)) else { return Ok(()) };
+        // A write-once bucket refuses the retry of a write whose response was lost.
+        let checksum = || whole.iter().fold(0, |sum, part| crc32c::crc32c_append(sum, part));
+        let is_stored =
+            error.is_refused() && self.has(name, whole.content_length() as u64, checksum()).await;
+        if is_stored { Ok(()) } else { Err(error) }
     }
 
     /// Whether the store has these very bytes. One that was there before may be as long.
@@ -136,7 +154,7 @@ impl ObjectStore for Cloud {
     }
 
     async fn put(&self, name: &str, parts: &mut dyn Parts) -> Result<(), StoreError> {
-        let (bytes, path) = (parts.bytes(), self.path(name)?);
+        let bytes = parts.bytes();
         let part_bytes = part_bytes(bytes);
         let mut cut = Cut::new(name, parts);
         if bytes <= part_bytes as u64 {
@@ -144,6 +162,7 @@ impl ObjectStore for Cloud {
             let whole = cut.next(part_bytes).await?;
             return self.put_whole(name, whole).await;
         }
+        let path = self.path_to_change(name).await?;
         let begun = self.objects.put_multipart(&path).await.map_err(self.told(name))?;
         match Upload::new(begun, &self.room).run(&mut cut, part_bytes).await {
             Ok(()) => Ok(()),
@@ -159,13 +178,19 @@ impl ObjectStore for Cloud {
     }
 
     async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, StoreError> {
-        let path = self.path(name)?;
+        let path = self.path_to_change(name).await?;
         let mode = PutMode::Create.into();
         match self.objects.put_opts(&path, bytes.clone().into(), mode).await {
             Ok(_) => Ok(true),
             // Tried again after an answer was lost, it meets itself.
             Err(Error::AlreadyExists { .. }) => Ok(self.get_small(name).await? == bytes),
-            Err(error) => Err(self.told(name)(error)),
+            Err(error) => match self.told(name)(error) {
+                // A write-once bucket may check its policy before the precondition.
+                error if error.is_refused() => {
+                    self.get_small(name).await.map(|found| found == bytes).map_err(|_| error)
+                }
+                error => Err(error),
+            },
         }
     }
 
@@ -209,7 +234,7 @@ impl ObjectStore for Cloud {
     }
 
     async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        match self.objects.delete(&self.path(name)?).await {
+        match self.objects.delete(&self.path_to_change(name).await?).await {
             Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.told(name)(error)),
         }

@@ -27,6 +27,8 @@ pub enum Trouble {
     Region,
     /// There is no such bucket.
     Bucket,
+    /// It is not the store that the cluster uses, such as an empty mount point.
+    WrongStore,
     /// A setting is wrong.
     Setting,
     /// The object could not be read here.
@@ -53,6 +55,12 @@ impl StoreError {
     #[must_use]
     pub const fn is_temporary(&self) -> bool {
         matches!(self.trouble, Trouble::Busy | Trouble::Away | Trouble::Broken)
+    }
+
+    /// Whether the store works but refuses this request, as a write-once bucket refuses to replace or delete.
+    #[must_use]
+    pub const fn is_refused(&self) -> bool {
+        matches!(self.trouble, Trouble::Right | Trouble::Other)
     }
 
     #[must_use]

@@ -20,6 +20,7 @@ mod folder;
 mod http;
 mod key_ring;
 mod keys;
+mod lease;
 pub mod memory;
 mod open;
 mod place;
@@ -29,6 +30,7 @@ mod upload;
 
 pub use error::{StoreError, Trouble};
 pub use key_ring::{KeyRing, NewKey};
+pub use lease::{LEASE_DURATION, LeasedStore, check_marker};
 pub use open::{Access, open};
 
 /// The longest object that [`ObjectStore::get_small`] gives.
@@ -58,6 +60,11 @@ fn in_steps<'a, S: ObjectStore + ?Sized>(store: &'a S, name: &'a str, of: Range<
 pub trait ObjectStore: Debug + Send + Sync {
     /// What opens those of its objects that are encrypted by whoever writes them.
     fn keys(&self) -> &Arc<KeyRing>;
+    /// Checks that this is still the cluster's store, and that the cluster may still change it. Called before
+    /// a broker relies on what it wrote.
+    async fn verify(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
     /// Writes an object, over one of this name. It is unseen until it is complete; where it fails, nothing
     /// of it is left. The parts come one at a time.
     async fn put(&self, name: &str, parts: &mut dyn Parts) -> Result<(), StoreError>;

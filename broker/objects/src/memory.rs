@@ -46,6 +46,8 @@ pub struct Faults {
     pub away: bool,
     /// Nothing more is taken.
     pub full: bool,
+    /// No object is replaced or deleted.
+    pub write_once: bool,
 }
 
 /// What was asked for by one client.
@@ -201,9 +203,24 @@ impl MemoryStore {
         refused.map_or(Ok(()), Err)
     }
 
+    fn check_mutable(&self, name: &str) -> Result<(), StoreError> {
+        let is_write_once = self.client.lock().faults.write_once;
+        if is_write_once && self.held(name).is_some() {
+            return Err(StoreError::new(
+                Trouble::Right,
+                format!("{name} is immutable"),
+                "leave it",
+            ));
+        }
+        Ok(())
+    }
+
     /// Keeps an object, or a part of it.
     fn write(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
         let is_there = self.held(name).is_some_and(|held| held == bytes);
+        if !is_there {
+            self.check_mutable(name)?;
+        }
         let kept = {
             let mut client = self.client.lock();
             if client.faults.full {
@@ -421,6 +438,7 @@ impl ObjectStore for MemoryStore {
 
     async fn delete(&self, name: &str) -> Result<(), StoreError> {
         self.ask(|client| client.asked.deletes += 1).await?;
+        self.check_mutable(name)?;
         self.change(name, None);
         self.answer().await
     }
@@ -428,6 +446,7 @@ impl ObjectStore for MemoryStore {
     async fn clear(&self, name: &str) -> Result<(), StoreError> {
         self.ask(|client| client.asked.deletes += 1).await?;
         self.bucket.lock().uploads.retain(|_, of| of != name);
+        self.check_mutable(name)?;
         self.change(name, None);
         self.answer().await
     }

@@ -80,6 +80,9 @@ impl Address {
                 if !value.starts_with("https://") && !value.starts_with("http://") {
                     return Err(wrong("endpoint begins with https:// or http://"));
                 }
+                if ottla_config::remote::has_user_info(value) {
+                    return Err(wrong("endpoint must not hold a user name or a password"));
+                }
                 self.endpoint = Some(value.trim_end_matches('/').to_owned());
             }
             "role" if is_of_cloud && value == "machine" => self.asks_for_role = true,
@@ -172,6 +175,7 @@ mod tests {
             "file://logs",
             "s3://logs?zone=1",
             "s3://logs?endpoint=localhost",
+            "s3://logs?endpoint=http://key:secret@host",
             "gs://logs?role=admin",
             "file:///srv?region=x",
         ] {

@@ -16,6 +16,9 @@ const CLOCKS_APART_MAX_MS: i64 = 15 * 60 * 1_000;
 const MESSAGE_CHARS_MAX: usize = 300;
 /// There is no such object, or no such upload.
 const ABSENT: [&str; 5] = ["", "NoSuchKey", "NoSuchVersion", "NoSuchUpload", "BlobNotFound"];
+/// A retention policy or a legal hold protects the object: Azure's codes, and Cloudflare's.
+const IMMUTABLE: [&str; 3] =
+    ["BlobImmutableDueToPolicy", "BlobImmutableDueToLegalHold", "ObjectLockedByBucketPolicy"];
 
 /// A refusal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,9 +53,11 @@ impl Refusal {
         let code = code.or_else(|| header("x-ms-error-code"));
         let code = code.or_else(|| between(&text, "\"error\":", ",").map(bare)).unwrap_or_default();
         let is_for_caller = match status {
-            StatusCode::CONFLICT
-            | StatusCode::PRECONDITION_FAILED
-            | StatusCode::RANGE_NOT_SATISFIABLE => true,
+            // Our deletes have no precondition, so no caller expects these of one.
+            StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED => {
+                method != Method::DELETE && !IMMUTABLE.contains(&&*code)
+            }
+            StatusCode::RANGE_NOT_SATISFIABLE => true,
             // Some servers do not find a key or a bucket, either.
             StatusCode::NOT_FOUND => ABSENT.contains(&&*code),
             _ => false,
@@ -84,7 +89,7 @@ impl Refusal {
         let is_full = self.status == StatusCode::INSUFFICIENT_STORAGE;
         (self.status.is_server_error() && !is_full && self.status != StatusCode::NOT_IMPLEMENTED)
             || matches!(self.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT)
-            || matches!(&*self.code, "RequestTimeout" | "SlowDown")
+            || matches!(&*self.code, "RequestTimeout" | "SlowDown" | "OperationAborted")
     }
 
     /// In words.
@@ -123,6 +128,14 @@ impl Refusal {
                 Trouble::Key,
                 format!("the store does not take the key of this broker ({})", self.said()),
                 place.kind.key_cure(),
+            ),
+            Trouble::Right if IMMUTABLE.contains(&&*self.code) => StoreError::new(
+                Trouble::Right,
+                format!(
+                    "a policy of {bucket} forbids replacing or deleting the object ({})",
+                    self.said()
+                ),
+                "objects stay there until the policy lets them go",
             ),
             Trouble::Right => StoreError::new(
                 Trouble::Right,
@@ -167,6 +180,7 @@ impl Refusal {
             | "invalid_grant"
             | "invalid_client"
             | "unauthorized_client" => Trouble::Key,
+            code if IMMUTABLE.contains(&code) => Trouble::Right,
             _ if self.is_busy() => Trouble::Busy,
             _ => match self.status {
                 StatusCode::INSUFFICIENT_STORAGE => Trouble::Full,
@@ -264,6 +278,20 @@ mod tests {
         let error = told(403, "SignatureDoesNotMatch", "Tue, 22 Dec 2026 06:20:00 GMT");
         assert_eq!(error.trouble, Trouble::Clock);
         assert!(error.cause.contains("is 20 minutes behind the store's"), "{error}");
+    }
+
+    #[test]
+    fn what_an_immutable_container_refuses_is_not_temporary() {
+        for (method, status, code) in [
+            (Method::DELETE, StatusCode::CONFLICT, "BlobImmutableDueToPolicy"),
+            (Method::PUT, StatusCode::CONFLICT, "BlobImmutableDueToLegalHold"),
+            (Method::DELETE, StatusCode::PRECONDITION_FAILED, "LeaseIdMissing"),
+        ] {
+            let body = format!("<Error><Code>{code}</Code></Error>");
+            let refusal =
+                Refusal::of(&method, status, &HeaderMap::new(), body.as_bytes(), Timestamp(0));
+            assert!(refusal.expect(code).explained(&place()).is_refused(), "{code}");
+        }
     }
 
     #[test]

@@ -2,7 +2,8 @@
 //!
 //! Behaviour: the brokers as this listener's clients reach them, the controller, the cluster's id
 //! (KIP-700). This is an endpoint of a broker: a client that wants a controller's (KIP-919) is told so.
-//! Version 2 can include fenced brokers (KIP-1073).
+//! Version 2 can include fenced brokers (KIP-1073). A tagged field of ours asks for the state of this
+//! broker's metadata backup (`ottla_backup::status`).
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -11,6 +12,7 @@ use ottla_protocol::error_code::ErrorCode;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
+use crate::backup_status::Status;
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
@@ -79,8 +81,14 @@ impl ApiHandler for DescribeCluster {
         } else {
             wire::OPERATIONS_NOT_ASKED
         };
+        let mut response = DescribeClusterResponse::default();
+        if let Some(keeper) =
+            ctx.services.backup.as_ref().filter(|_| Status::is_requested(&request))
+        {
+            keeper.status().add_to(&mut response);
+        }
         Reply::message(
-            DescribeClusterResponse::default()
+            response
                 .with_cluster_id(wire::text(image.cluster_id()))
                 .with_controller_id(BrokerId(ctx.services.controller_id().0))
                 .with_brokers(brokers)

@@ -81,7 +81,7 @@ impl Ground {
         let served = tier.and_then(|tiers::Opened { bucket, reader }| {
             let reader = reader?;
             let tiering = Tiering::new(TieringParts {
-                store: bucket.store,
+                store: bucket.leased,
                 topics: Arc::clone(topics),
                 config: Arc::clone(&self.config),
                 host: self.host.clone(),
@@ -227,7 +227,7 @@ impl Floors {
 
     /// Brings a lost cluster back from the object store, where there is one.
     pub(super) fn restorer(&self) -> Option<Arc<Restorer>> {
-        let tiers::Bucket { store, address } = self.bucket.clone()?;
+        let tiers::Bucket { store, address, .. } = self.bucket.clone()?;
         Some(Restorer::new(backup::Means {
             store,
             address,
@@ -246,7 +246,9 @@ impl Floors {
     pub(super) fn backup(&self) -> Option<Arc<backup::Keeper>> {
         let (bucket, served) = (self.bucket.as_ref()?, self.second_tier.served.as_ref()?);
         Some(Arc::new(backup::Keeper {
-            store: Arc::clone(&bucket.store),
+            store: Arc::clone(&bucket.leased),
+            orders: Arc::clone(&self.orders),
+            random: Arc::clone(&self.ground.random),
             me: self.ground.me,
             metadata: Arc::clone(&self.metadata),
             groups: Arc::clone(&self.groups),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ottla_config::BrokerConfig;
 use ottla_gate::Machine;
-use ottla_objects::{ObjectStore, StoreError};
+use ottla_objects::{LeasedStore, ObjectStore, StoreError};
 use ottla_replication::replicas::Replicas;
 use ottla_storage::fs::FileSystem;
 use ottla_tiering::{Reader, ReaderParts};
@@ -23,6 +23,8 @@ const FOLDER: &str = "remote-log-index-cache";
 #[derive(Clone, Debug)]
 pub(super) struct Bucket {
     pub(super) store: Arc<dyn ObjectStore>,
+    /// The same store for uploads, deletes and the backup, which need the lease.
+    pub(super) leased: Arc<LeasedStore>,
     pub(super) address: String,
 }
 
@@ -61,7 +63,10 @@ impl Place {
         };
         let cache = config.node.quorum.is_broker.then(|| (Arc::clone(files), folder));
         let store = given.map_or_else(|| awaited::open(place, machine), Ok)?;
-        Ok(Some(Self { bucket: Bucket { store, address: place.address.clone() }, cache }))
+        let (address, clock) = (place.address.clone(), Arc::clone(&machine.clock));
+        let leased =
+            Arc::new(LeasedStore::new(Arc::clone(&store), clock, address.starts_with("file:")));
+        Ok(Some(Self { bucket: Bucket { store, leased, address }, cache }))
     }
 
     /// Makes what reads the store.
@@ -77,7 +82,7 @@ impl Place {
         let Self { bucket, cache } = self;
         let Some((files, folder)) = cache else { return Ok(Opened { bucket, reader: None }) };
         let parts = ReaderParts {
-            store: Arc::clone(&bucket.store),
+            store: Arc::clone(&bucket.leased) as _,
             clock: Arc::clone(&machine.clock),
             host: machine.host.clone(),
             config: Arc::clone(config),

@@ -5,6 +5,7 @@
 //! an attempt that was believed lost cannot spoil a later one.
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use ottla_protocol::model::Timestamp;
 use ottla_remote::list::Segment;
 use ottla_remote::note::{NextList, Oldest, Step, Work};
@@ -91,11 +92,35 @@ impl Attempt {
         }
         let Some(ready) = &self.ready else { return Ok(()) };
         self.put_lists(tools, current, ready).await?;
+        self.verify(tools, current, ready).await?;
         if let Work::Copy { to, .. } = self.step.work {
             current.copied = to;
         }
         current.note.take_list(ready.next.clone(), read_until(tools.wall()));
         current.set().await
+    }
+
+    /// The last check before the mark lets replicas delete their local copy. Earlier objects of the step may
+    /// have been written long ago, or to a folder that is no longer mounted.
+    async fn verify(&self, tools: &Tools, current: &Current, ready: &Ready) -> Result<(), Failure> {
+        tools.store.verify().await?;
+        let mut objects = Vec::new();
+        if let Some(Uploaded { segment, log_bytes, indexes, manifest }) = &self.uploaded {
+            objects.push((segment.name(ObjectKind::Log), *log_bytes));
+            objects.push((segment.name(ObjectKind::Indexes), indexes.len() as u64));
+            objects.push((segment.name(ObjectKind::Manifest), manifest.len() as u64));
+        }
+        let (topic_id, partition) = (current.topic_id(), current.partition());
+        let page =
+            |page: &Bytes| (names::page(topic_id, partition, self.step.id), page.len() as u64);
+        objects.extend(ready.page.as_ref().map(page));
+        let list = |id| (names::list(topic_id, partition, id), ready.list.len() as u64);
+        objects.extend(ready.next.id.map(list));
+        let checks = objects.into_iter().map(|(name, bytes)| check_length(tools, name, bytes));
+        match join_all(checks).await.into_iter().collect() {
+            Err(Failure::Length { name, .. }) => Err(Failure::Vanished(name)),
+            checked => checked,
+        }
     }
 
     async fn put_lists(
@@ -123,7 +148,7 @@ async fn put(tools: &Tools, name: String, bytes: &Bytes) -> Result<(), Failure> 
 
 /// The indexes, and then the manifest, with which the segment is whole.
 async fn store_rest(tools: &Tools, uploaded: &Uploaded) -> Result<(), Failure> {
-    let Uploaded { segment, indexes, manifest } = uploaded;
+    let Uploaded { segment, indexes, manifest, .. } = uploaded;
     put(tools, segment.name(ObjectKind::Indexes), indexes).await?;
     put(tools, segment.name(ObjectKind::Manifest), manifest).await
 }

@@ -27,6 +27,8 @@ pub enum Failure {
         "{name} has {found} bytes in the store, and {expected} were written; it is tried again"
     )]
     Length { name: String, expected: u64, found: u64 },
+    #[error("{0} was written and is no longer in the store; the records are uploaded again")]
+    Vanished(String),
     #[error("the list in the store and the partition's mark do not agree: {0}")]
     Order(#[from] OutOfOrder),
     #[error("the segment is too large for an index: {0}")]

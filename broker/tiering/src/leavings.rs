@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use ottla_objects::Trouble;
 use ottla_protocol::model::{Timestamp, Uuid};
 use ottla_remote::Note;
 use ottla_remote::note::{Ended, Work};
@@ -87,7 +86,7 @@ async fn delete(tools: &Tools, of: &Current, ended: &Ended) -> Result<(), Failur
             false => tools.store.delete(&name).await,
         };
         match deleted {
-            Err(error) if !matches!(error.trouble, Trouble::Right | Trouble::Other) => {
+            Err(error) if !error.is_refused() => {
                 return Err(error.into());
             }
             Err(error) => tracing::warn!(%name, %error, "an object that nobody needs stays"),

@@ -33,6 +33,8 @@ const PIECE: u64 = 1 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct Uploaded {
     pub(crate) segment: Segment,
+    /// The size of the log object, which encryption makes larger than the segment.
+    pub(crate) log_bytes: u64,
     pub(crate) indexes: Bytes,
     pub(crate) manifest: Bytes,
 }
@@ -133,7 +135,7 @@ pub(crate) async fn upload(
         indexed.max_timestamp = newest.unwrap_or_else(|| tools.wall());
     }
     let facts = facts(tools, current, step, [base, to], &range, &indexed);
-    describe(indexed, &range, facts, (folder, from), sealing)
+    describe(indexed, &range, facts, (folder, from, stored), sealing)
 }
 
 /// Gives how many bytes the store has to have.
@@ -209,7 +211,7 @@ fn describe(
     indexed: Indexed,
     range: &RemoteRange,
     facts: SegmentFacts,
-    (folder, from): (Arc<str>, Offset),
+    (folder, from, log_bytes): (Arc<str>, Offset, u64),
     sealing: Option<&Sealing>,
 ) -> Result<Uploaded, Failure> {
     let aborted: Vec<Aborted> = range
@@ -253,7 +255,12 @@ fn describe(
         encryption: sealing.map(|sealing| sealing.encryption.clone()),
         segment: Some(facts),
     };
-    Ok(Uploaded { segment, indexes: indexes.into(), manifest: manifest.encode()?.into() })
+    Ok(Uploaded {
+        segment,
+        log_bytes,
+        indexes: indexes.into(),
+        manifest: manifest.encode()?.into(),
+    })
 }
 
 /// As in `leader-epoch-checkpoint`.

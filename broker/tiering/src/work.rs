@@ -233,6 +233,10 @@ impl Work {
                 Err(_) => counters.errors.inc(),
             };
         }
+        if matches!(finished, Err(Failure::Vanished(_))) {
+            // The next round gives the step up, and starts another under a new id.
+            self.attempt = None;
+        }
         finished?;
         self.attempt = None;
         Ok(Round::Next(Turn::Look))

@@ -16,7 +16,7 @@ use crate::context::{Consent, Context, Danger};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{self, Column, Format, Kind, Report};
-use crate::units;
+use crate::{position, units};
 
 const NAME: &str = "cluster restore";
 const ASK_EVERY: Duration = Duration::from_millis(300);
@@ -36,20 +36,34 @@ pub(crate) struct RestoreArgs {
     /// The object store, as ottla.remote.store of the brokers has it [default: theirs]
     #[arg(value_name = "STORE")]
     store: Option<String>,
-    /// Which cluster, where several left something there
+    /// Which cluster, where several left something there: its id, or its name in the store
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
+    /// Use the newest backup of topics, users and ACLs from this time or before, such as -2h
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = parse_as_of)]
+    as_of: Option<i64>,
     #[command(flatten)]
     danger: Danger,
+}
+
+fn parse_as_of(text: &str) -> Result<i64, String> {
+    position::parse_moment(text, &position::Clock::system())
 }
 
 pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let (store, cluster) = (args.store.clone(), args.cluster.clone());
-    let mut question = Question { store, cluster, dry_run: true, ..Question::new() };
+    let mut question =
+        Question { store, cluster, as_of: args.as_of, dry_run: true, ..Question::new() };
     let plan = ask(context, &client, &question).await?;
+    // Brokers of an earlier release ignore the time.
+    if args.as_of.is_some_and(|as_of| plan.taken.is_none_or(|taken| taken > as_of)) {
+        let text = "these brokers cannot restore an older backup";
+        let failure = Failure::new("UNSUPPORTED_VERSION", text, Exit::ItemFailed);
+        return Err(failure.fix("run this release of ottla on all of them"));
+    }
     // The same cluster, should another one leave something there meanwhile.
-    question.cluster.clone_from(&plan.cluster);
+    question.cluster = plan.backup.clone().or_else(|| plan.cluster.clone());
     let whose =
         plan.cluster.as_ref().map_or_else(|| "a Kafka".to_owned(), |id| format!("cluster {id}"));
     let deed = format!("Restore {whose}");

@@ -1,5 +1,7 @@
 //! All brokers are lost with their disks: what a new cluster has of them, from the object store.
 
+mod store_safety;
+
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -153,7 +155,6 @@ fn a_lost_cluster_comes_back_and_its_groups_go_on() {
     let (store, kafka) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     lost(store.path());
     copy(store.path(), kafka.path());
-    namesake(store.path());
     let mut cluster = brokers(store.path()).brokers(3).start_blocking().unwrap();
     let at = cluster.bootstrap().to_owned();
 
@@ -192,18 +193,6 @@ fn a_lost_cluster_comes_back_and_its_groups_go_on() {
     drop(cluster);
 
     take_over(kafka.path(), &there);
-}
-
-/// A compose file gives new brokers the id of the lost ones. Their topics must not pass for a Kafka's.
-fn namesake(store: &Path) {
-    let lost = fs::read_dir(store.join("ottla/cluster")).unwrap().next().unwrap().unwrap();
-    let id = lost.file_name().into_string().unwrap();
-    let cluster = brokers(store).config("ottla.cluster.id", &id).start_blocking().unwrap();
-    let told = refused(cluster.bootstrap(), "cluster restore --yes");
-    assert!(told.contains("another ottla.cluster.id"), "{told}");
-    cluster.stop();
-    // It has spoken in the name of the lost one.
-    age(store);
 }
 
 /// Without what is below `ottla/`, a store is as a Kafka with Aiven's plugin leaves it.

@@ -13,6 +13,7 @@ use super::decide::{Command, DecideContext, Decision};
 use super::elections::changes_for_broker;
 use super::error::ControllerError;
 use super::features::{self, SUPPORTED_FEATURES, TIERS};
+use super::identity_records::{self, INCARNATION};
 use super::image::{BrokerImage, ConfigResource, MetadataImage};
 use super::record::{BrokerRecord, Endpoint, MetadataRecord, PartitionChange, ResourceType};
 
@@ -49,6 +50,7 @@ impl Command for FormCluster {
             key: key.to_owned(),
             value: Some(value.to_owned()),
         });
+        records.push(identity_records::record(INCARNATION, context.random.next_u64()));
         Decision { records, reply: id }
     }
 }

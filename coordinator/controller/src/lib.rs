@@ -28,6 +28,7 @@ mod elections;
 mod error;
 mod features;
 mod formations;
+mod identity_records;
 mod image;
 mod partitions;
 mod placement;
@@ -41,6 +42,7 @@ mod scram;
 mod security;
 mod sessions;
 mod settings;
+mod store_identity;
 #[cfg(test)]
 mod testing;
 mod text;
@@ -100,6 +102,7 @@ pub use scram::{AlterScramCredentials, AlterScramCredentialsReply, ScramDeletion
 pub use security::SecurityImage;
 pub use sessions::{BrokerSessions, Heartbeat, Intent};
 pub use settings::ControllerSettings;
+pub use store_identity::SetStoreMarker;
 pub use tiers::ForgetTiers;
 pub use topic_deletion::{DeleteTopics, DeleteTopicsReply, DeletedTopic, DoomedTopic};
 pub use topics::{CreateTopics, CreateTopicsReply, CreatedTopic, NewTopic};

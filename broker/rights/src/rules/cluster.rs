@@ -225,6 +225,10 @@ impl Guarded for DescribeClusterRequest {
         Admission::Part(Box::new(move |response| {
             let all = response.cluster_authorized_operations;
             response.cluster_authorized_operations = cluster_operations(&rights, all);
+            if response.cluster_authorized_operations == 0 {
+                // The state of the metadata backup also needs the permission to describe the cluster.
+                response.unknown_tagged_fields.clear();
+            }
         }))
     }
 }

@@ -80,6 +80,9 @@ impl KafkaError for ReadFailure {
             Self::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
             Self::Late => ErrorCode::RequestTimedOut,
             Self::Partition(error) => error.code(),
+            // Consumers retry this code. Some exit at UNKNOWN_SERVER_ERROR, which is right only for records
+            // that will not come back.
+            Self::Store(error) if !error.is_absent() => ErrorCode::KafkaStorageError,
             Self::Store(_)
             | Self::Damaged { .. }
             | Self::Note(_)

@@ -386,6 +386,12 @@ async fn a_store_that_is_away_fails_the_read_and_not_the_next_one() {
     let plan = plan(Offset(0), 1 << 20);
     let failure = library.drive(library.parts.read(&shelf, &plan)).await.unwrap_err();
     assert!(matches!(failure, ReadFailure::Store(_)), "{failure}");
+    let code = ottla_platform::error::KafkaError::code(&failure);
+    assert_eq!(
+        code,
+        ottla_protocol::error_code::ErrorCode::KafkaStorageError,
+        "consumers retry it"
+    );
     library.clock.advance(Duration::from_secs(86_400));
     library.store.set_faults(Faults::default());
     assert!(library.read_all(&shelf, 1 << 20).await.0 == library.log);

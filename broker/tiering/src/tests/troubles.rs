@@ -111,6 +111,30 @@ async fn retention_goes_on_where_the_store_lets_nothing_go() {
 }
 
 #[tokio::test]
+async fn a_log_object_that_vanishes_during_the_upload_is_uploaded_again() {
+    let clock = Arc::new(ManualClock::default());
+    let now = clock.now().wall;
+    let (store, log) = log_of(&clock, |_| now);
+    let (tools, other) = (tools(&store, &clock, 3), store.another(4));
+    let (led, mut work) = (log.elect() as Arc<dyn Led>, Work::default());
+    let named = |end: &str| store.names().into_iter().find(|name| name.ends_with(end));
+    {
+        let mut upload = Box::pin(step(&mut work, &tools, &led, &RULES));
+        while named(".indexes").is_none() {
+            store.stand_still_after(store.steps());
+            assert!(futures_util::poll!(&mut upload).is_pending());
+            tokio::task::yield_now().await;
+        }
+        other.delete(&named(".log").unwrap()).await.unwrap();
+        store.go_on();
+        assert!(upload.await.is_err());
+    }
+    assert_eq!(log.mark().copied, Offset(0));
+    work_on(&mut work, &tools, &led, &RULES).await;
+    assert_eq!(log.mark().copied, Offset(40));
+}
+
+#[tokio::test]
 async fn by_size_nothing_counts_that_is_over() {
     let clock = Arc::new(ManualClock::default());
     let now = clock.now().wall;

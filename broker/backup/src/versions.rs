@@ -1,0 +1,87 @@
+//! Objects of the backup that exist in several versions.
+//!
+//! Owns: deleting old versions, and a broker's `node-` object, which gets numbered versions in a write-once
+//! bucket. Never: what the objects hold. Invariant: a store that refuses to delete stops nothing.
+
+use bytes::Bytes;
+use ottla_objects::{ObjectStore, StoreError};
+use ottla_protocol::model::{NodeId, Timestamp};
+
+use crate::found::Left;
+use crate::listing::list_all;
+use crate::places::{self, Place};
+
+/// Another broker, or a restore, may be reading the version before the newest.
+pub(crate) const SPARE_VERSIONS: usize = 3;
+
+/// Deletes the oldest objects of the series that `place` belongs to, and keeps at least `keep`.
+pub(crate) async fn prune(store: &dyn ObjectStore, cluster: &str, place: Place, keep: usize) {
+    let prefix = places::series(cluster, place);
+    let pruned = async {
+        let found = store.list(&prefix, None).await?;
+        for old in &found[..found.len().saturating_sub(keep)] {
+            store.delete(&old.name).await?;
+        }
+        Ok::<(), StoreError>(())
+    };
+    if let Err(error) = pruned.await {
+        tracing::debug!(prefix, %error, "old versions stay in the object store");
+    }
+}
+
+pub(crate) async fn write_node(
+    store: &dyn ObjectStore,
+    (cluster, node): (&str, NodeId),
+    bytes: Bytes,
+    now: Timestamp,
+) -> Result<(), StoreError> {
+    match store.put_small(&places::name(cluster, Place::Node(node)), bytes.clone()).await {
+        Err(error) if error.is_refused() => {}
+        done => return done,
+    }
+    let place = Place::NumberedNode(node, now);
+    store.put_small(&places::name(cluster, place), bytes).await?;
+    prune(store, cluster, place, SPARE_VERSIONS).await;
+    Ok(())
+}
+
+/// The name of the newest version of a broker's object.
+pub(crate) async fn newest_node(
+    store: &dyn ObjectStore,
+    (cluster, node): (&str, NodeId),
+) -> Result<Option<String>, StoreError> {
+    let mut left = Left::default();
+    for found in list_all(store, &places::name(cluster, Place::Node(node))).await? {
+        if let Some((_, place)) = places::parse(&found.name) {
+            left.add(place, found);
+        }
+    }
+    Ok(left.nodes.remove(&node).map(|found| found.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use ottla_objects::memory::{Faults, MemoryStore};
+    use ottla_platform::clock::{ManualClock, TimeSource as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_write_once_bucket_gets_every_version_of_the_offsets() {
+        let clock = Arc::new(ManualClock::default());
+        let store = MemoryStore::new(clock.clone(), 1);
+        store.set_faults(Faults { write_once: true, ..Faults::default() });
+        for version in 0..6 {
+            for node in [NodeId(1), NodeId(10)] {
+                let text = Bytes::from(format!("{node} {version}"));
+                write_node(&store, ("c", node), text, clock.now().wall).await.unwrap();
+            }
+            let name = newest_node(&store, ("c", NodeId(1))).await.unwrap().unwrap();
+            assert_eq!(store.held(&name).unwrap(), format!("1 {version}"));
+            clock.advance(Duration::from_millis(1));
+        }
+    }
+}

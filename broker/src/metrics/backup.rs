@@ -1,0 +1,26 @@
+//! Metrics of the metadata backup and of the lease on the object store.
+//!
+//! Owns: their names. Never: accesses the store.
+
+use super::exposition::Exposition;
+use crate::services::Services;
+
+pub(super) fn encode(out: &mut Exposition, services: &Services) {
+    let Some(keeper) = &services.backup else { return };
+    let status = keeper.status();
+    out.gauge(
+        "ottla_remote_backup_age_seconds",
+        "Seconds since the object store last had all metadata and group offsets that this broker backs up",
+        status.backup_age_seconds,
+    );
+    out.gauge(
+        "ottla_remote_lease_held",
+        "1 while this broker may upload to and delete from the object store",
+        u64::from(status.has_lease),
+    );
+    out.gauge(
+        "ottla_remote_cluster_replaced",
+        "1 if another cluster was restored from this one and has taken over its objects",
+        u64::from(status.replaced_by.is_some()),
+    );
+}

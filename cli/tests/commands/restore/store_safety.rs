@@ -1,0 +1,137 @@
+//! Clusters that share an id or a store, and a store that is unmounted.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
+
+use ottla_harness::Builder;
+use ottla_harness::blocking::TestCluster;
+use tempfile::TempDir;
+
+use super::{brokers, expected, files, notes, ok, refused, run, values};
+
+const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
+
+fn same_id(store: &Path) -> Builder {
+    brokers(store).config("ottla.cluster.id", CLUSTER_ID)
+}
+
+fn with_orders(store: &Path) -> TestCluster {
+    let builder = same_id(store).topic_with("orders", |topic| {
+        topic
+            .config("remote.storage.enable", "true")
+            .config("internal.segment.bytes", "3000")
+            .config("local.retention.bytes", "1")
+            .config("retention.ms", "-1")
+            .config("file.delete.delay.ms", "0")
+    });
+    builder.start_blocking().unwrap()
+}
+
+fn produce(cluster: &TestCluster, values: &[String]) {
+    for ten in values.chunks(10) {
+        let records: Vec<(&[u8], &[u8])> =
+            ten.iter().map(|value| (&b"k"[..], value.as_bytes())).collect();
+        cluster.produce("orders", 0, &records).unwrap();
+    }
+}
+
+fn until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !is_done() {
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        // Paces a poll.
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn await_upload(cluster: &TestCluster) {
+    let is_segment = |path: &PathBuf| {
+        path.extension().is_some_and(|of| of == "log")
+            && path.parent().is_some_and(|folder| folder.ends_with("orders-0"))
+    };
+    let local = || files(cluster.data_dir().unwrap()).into_iter().filter(is_segment).count();
+    until("closed segments to leave the disk", || local() == 1);
+}
+
+fn await_unhealthy(at: &str, finding: &str) {
+    until(finding, || {
+        let output = run(at, "cluster health", "");
+        output.status.code() == Some(3) && String::from_utf8_lossy(&output.stdout).contains(finding)
+    });
+}
+
+fn named(store: &Path, prefix: &str) -> Vec<PathBuf> {
+    let has_prefix =
+        |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with(prefix);
+    files(store).into_iter().filter(has_prefix).collect()
+}
+
+#[test]
+fn a_new_cluster_with_the_same_id_keeps_the_backup_and_restores_it() {
+    let store = TempDir::new().unwrap();
+    let lost = with_orders(store.path());
+    produce(&lost, &expected(60));
+    await_upload(&lost);
+    ok(lost.bootstrap(), "consume orders -o start -n 5 --group readers");
+    lost.stop();
+    let lost_at = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    // Earlier releases named the folder by the cluster id alone, and wrote no marker.
+    let marker = named(store.path(), "store-").remove(0);
+    fs::remove_file(&marker).unwrap();
+    let folder = marker.parent().unwrap();
+    fs::rename(folder, folder.with_file_name(CLUSTER_ID)).unwrap();
+
+    // An orchestrator starts an empty broker, in which a client creates the topic again.
+    let accident = same_id(store.path()).topic("orders", 1).start_blocking().unwrap();
+    until("a second backup", || {
+        let backups = named(store.path(), "backup-");
+        backups.iter().any(|path| !path.parent().unwrap().ends_with(CLUSTER_ID))
+    });
+    accident.stop();
+
+    let cluster = same_id(store.path()).start_blocking().unwrap();
+    let at = cluster.bootstrap();
+    assert!(refused(at, "cluster restore --yes").contains("several clusters"));
+    assert!(
+        refused(at, "cluster restore --yes --as-of 2001-01-01").contains("no backup is as old")
+    );
+    let lists = named(store.path(), "list-").len();
+    let restored = notes(at, &format!("cluster restore --yes --as-of {lost_at}"));
+    assert!(restored.contains("1 group"), "{restored}");
+    let there = values(&cluster);
+    assert!(there.len() >= 20 && there == expected(there.len()), "{} records", there.len());
+    assert_eq!(named(store.path(), "list-").len(), lists + 1, "it has a segment list of its own");
+}
+
+#[test]
+fn an_unmounted_folder_gets_no_records_and_a_replaced_cluster_says_so() {
+    let root = TempDir::new().unwrap();
+    let (store, hidden) = (root.path().join("store"), root.path().join("hidden"));
+    fs::create_dir(&store).unwrap();
+    let mut cluster = with_orders(&store);
+    let all = expected(120);
+    produce(&cluster, &all[..60]);
+    await_upload(&cluster);
+    assert!(ok(cluster.bootstrap(), "doctor").contains("metadata backup"));
+
+    fs::rename(&store, &hidden).unwrap();
+    fs::create_dir(&store).unwrap();
+    produce(&cluster, &all[60..]);
+    cluster.restart().unwrap();
+    await_unhealthy(cluster.bootstrap(), "not the one this cluster uses");
+    assert_eq!(files(&store), [] as [PathBuf; 0], "nothing goes below the mount point");
+
+    fs::remove_dir_all(&store).unwrap();
+    fs::rename(&hidden, &store).unwrap();
+    await_upload(&cluster);
+    assert_eq!(values(&cluster), all);
+
+    let successor = named(&store, "store-").remove(0).with_file_name("successor");
+    fs::write(successor, r#"{"cluster":"next","at":0}"#).unwrap();
+    cluster.restart().unwrap();
+    await_unhealthy(cluster.bootstrap(), "this cluster was replaced");
+    let doctor = run(cluster.bootstrap(), "doctor", "");
+    assert!(String::from_utf8_lossy(&doctor.stdout).contains("this cluster was replaced"));
+}

@@ -1,0 +1,22 @@
+//! How a cluster's incarnation and its store's marker are kept in the metadata log.
+//!
+//! Owns: their records. Never: what they mean (`store_identity` does).
+//!
+//! Both are config records of a broker resource whose name is no node id. No request can read or change such
+//! a resource, backups leave it out, and older releases keep it without looking at it, so it needs no new
+//! format version.
+
+use super::record::{MetadataRecord, ResourceType};
+
+pub(super) const RESOURCE: &str = "ottla-cluster";
+pub(super) const INCARNATION: &str = "incarnation";
+pub(super) const STORE_MARKER: &str = "store.marker";
+
+pub(super) fn record(key: &str, id: u64) -> MetadataRecord {
+    MetadataRecord::Config {
+        resource: ResourceType::Broker,
+        name: RESOURCE.to_owned(),
+        key: key.to_owned(),
+        value: Some(format!("{id:016x}")),
+    }
+}
