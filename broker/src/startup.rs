@@ -14,7 +14,7 @@ use crate::services::Services;
 pub(crate) struct Startup {
     awaited: Mutex<String>,
     services: OnceLock<Arc<Services>>,
-    console: OnceLock<Console>,
+    console: OnceLock<Arc<Console>>,
 }
 
 impl Startup {
@@ -35,13 +35,13 @@ impl Startup {
     }
 
     /// People may look.
-    pub(crate) fn opened(&self, console: Console) -> &Console {
-        self.console.get_or_init(|| console)
+    pub(crate) fn opened(&self, console: Console) -> Arc<Console> {
+        Arc::clone(self.console.get_or_init(|| Arc::new(console)))
     }
 
     /// The console, where there is one.
     pub(crate) fn console(&self) -> Option<&Console> {
-        self.console.get()
+        self.console.get().map(Arc::as_ref)
     }
 
     /// The broker.

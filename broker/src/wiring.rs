@@ -149,8 +149,8 @@ pub struct Broker {
     services: Arc<Services>,
     addresses: Vec<(Arc<str>, SocketAddr)>,
     http: Option<SocketAddr>,
-    /// Set where there is a console, with what lets somebody in once who comes from elsewhere.
-    console: Option<Option<String>>,
+    /// Set where there is a console.
+    console: Option<Arc<ottla_console::Console>>,
     stop: Stop,
     tasks: JoinSet<()>,
     halted: watch::Receiver<Option<String>>,
@@ -265,7 +265,7 @@ impl Broker {
     fn with_console(self, startup: &Startup) -> Self {
         startup.ended(&self.services);
         match console::open(&self.services, self.bootstrap()) {
-            Some(console) => Self { console: Some(startup.opened(console).key()), ..self },
+            Some(console) => Self { console: Some(startup.opened(console)), ..self },
             None => self,
         }
     }
@@ -351,19 +351,28 @@ impl Broker {
         self.http
     }
 
-    /// A link to the console. Beyond loopback and through a proxy it lets in, once, whoever has it, unless
-    /// there are users.
+    /// Lets viewers on this machine into the console without a key, where there are no users. Only for
+    /// `ottla dev` and tests: a proxy on this machine makes anyone look local.
+    pub fn allow_local_console_access(&self) {
+        if let Some(console) = &self.console {
+            console.allow_local_access();
+        }
+    }
+
+    /// A link to the console. Where there are no users it has a key that signs in once, unless the viewer
+    /// needs none.
     #[must_use]
     pub fn console_link(&self) -> Option<String> {
-        let (address, key) = (self.http?, self.console.as_ref()?);
+        let (address, console) = (self.http?, self.console.as_ref()?);
         let config = &self.services.configuration().broker;
-        let key = key.as_ref().map_or_else(String::new, |key| format!("#/?key={key}"));
+        let key = console.key().map_or_else(String::new, |key| format!("#/?key={key}"));
         if let Some(url) = &config.console.url {
             return Some(format!("{}/console/{key}", url.trim_end_matches('/')));
         }
         let scheme = if config.security.listener(HTTP).is_some() { "https" } else { "http" };
         if address.ip().is_loopback() {
-            return Some(format!("{scheme}://{address}/console/"));
+            let key = if console.allows_local_access() { "" } else { &key };
+            return Some(format!("{scheme}://{address}/console/{key}"));
         }
         let host =
             if address.ip().is_unspecified() { "localhost" } else { &address.ip().to_string() };

@@ -165,6 +165,9 @@ fn serve_until_stopped(
             }
         };
         let mut brokers = started.map_err(|error| vec![refused(&error)])?;
+        if mode != Mode::Serve {
+            brokers.iter().for_each(Broker::allow_local_console_access);
+        }
         let told: Vec<Started> = brokers.iter().map(Started::of).collect();
         let ready = Ready::of(&told, &configured, mode, began.elapsed());
         ready.print(common.print);

@@ -8,7 +8,7 @@ const HEADERS = { 'Content-Type': 'application/json' };
 export const signedOut = { tell: () => {} };
 
 /** @param {string} name @param {object} args @param {AbortSignal=} signal @returns {Promise<Response>} */
-async function send(name, args, signal) {
+export async function send(name, args, signal) {
   let response;
   try {
     response = await fetch(`api/${name}`, { method: 'POST', headers: HEADERS, body: JSON.stringify(args), signal });
@@ -31,7 +31,7 @@ async function send(name, args, signal) {
 /** @param {string} name @param {object} args @param {AbortSignal=} signal @returns {Promise<any>} */
 export const ask = async (name, args = {}, signal) => (await send(name, args, signal)).json();
 
-/** All bytes of a record's key or value. @param {object} args @returns {Promise<Blob>} */
+/** All bytes of a record's key, value or headers. @param {object} args @returns {Promise<Blob>} */
 export const bytesOf = async (args) => (await send('value', args)).blob();
 
 /** @typedef {{name: string, args: object, every: number, tell: (answer: any, problem?: Problem) => void}} Question */

@@ -4,7 +4,7 @@ import { ask } from './ask.js';
 import { focused, html, Trouble } from './view.js';
 
 const WAYS = {
-  key: ['Open the link from the log', 'This broker has no users, and you come from another machine. Its log has a link that lets you in once: it ends with #/?key=…'],
+  key: ['Open the link from the log', 'This broker has no users, so a link with a key signs you in, once. The broker prints the first link when it starts and logs the next one after each use: it ends with #/?key=…'],
   tls: ['Sign in over https', 'A name and a password would travel in the clear here. Give the HTTP port TLS, with https before the address in ottla.http.listener, or set ottla.console.url to the https address of the proxy before it.'],
   nothing: ['Nobody can sign in', 'Clients of this broker prove who they are by certificates, which this page does not take. Add a SASL listener for people.'],
 };

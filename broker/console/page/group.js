@@ -46,7 +46,6 @@ const Skip = ({ at: [topic, partition, offset], skip }) => html`<p>Only if that 
 /** @param {{answer: any, may: boolean, again: () => void, skip: (wish: import('./reset.js').Wanted) => void}} props */
 function Why({ answer, may, again, skip }) {
   const { abort, problem, said } = useAbort(again);
-  if (!answer.why.length) return html`<p class="dim">Members of this kind of group share each partition, so it has no offsets to count lag from.</p>`;
   return html`<${Done} says=${said} /><ul class="why">${answer.why.map((/** @type {any} */ of) => html`<li key=${of.cause}><${State} kind=${KINDS[of.cause] ?? 'bad'}>${of.says}</${State}>
     ${of.since && html` <span class="dim">${since(of.cause, answer.at - of.since)}</span>`}
     ${of.look && html`<${Stands} at=${of.look} />`}
@@ -60,6 +59,7 @@ function Why({ answer, may, again, skip }) {
 function Status({ answer }) {
   const stalls = (/** @type {any} */ of) => STALLED.has(of.cause) || (of.cause === 'transaction' && of.since && answer.at - of.since > HELD_MS);
   if (answer.why.some(stalls)) return html`<${State} kind="bad">${answer.state}, but stalled</${State}>`;
+  if (answer.why.some((/** @type {any} */ of) => of.cause === 'no-workers')) return html`<${State} kind="warn">${answer.state}, no workers</${State}>`;
   return html`<${GroupState} state=${answer.state} late=${answer.places.some(isLate)} />`;
 }
 
@@ -87,9 +87,17 @@ const Places = ({ answer }) => html`<table><thead><tr><th scope="col">Topic</th>
     <td class="right">${of.partition}</td><td class="right">${of.committed ?? html`<span class="dim">nothing</span>`}</td><td class="right more">${of.end}</td><td class="right"><${Lag} lag=${of.lag} waits=${of.waits_ms} /></td>
     <td class="more">${of.last_commit ? `${span(answer.at - of.last_commit)} ago` : html`<span class="dim">${of.committed == null ? 'none' : 'unknown'}</span>`}</td><td class="more">${of.reader ?? html`<span class="dim">nobody</span>`}</td></tr>`)}</tbody></table>`;
 
+/** The partitions of a share group. @param {{places: any[]}} props */
+const SharePlaces = ({ places }) => html`<table><thead><tr><th scope="col">Topic</th><th scope="col" class="right">Partition</th><th scope="col" class="right more">Start offset</th><th scope="col" class="right more">End</th><th scope="col" class="right">Lag</th>
+    <th scope="col" class="right more" title="Records that a worker holds">Locked</th><th scope="col" class="right more" title="Records that wait for another delivery">Waiting</th>
+    <th scope="col" class="right more" title="The most deliveries of one of these records">Deliveries</th><th scope="col" class="right more" title="Written since the partition's leader took over">Dead letters</th></tr></thead>
+  <tbody>${places.map((of) => html`<tr key=${`${of.topic}/${of.partition}`}><th scope="row"><a data-row href=${to(['topics', of.topic], { from: 'offset', at: of.committed, partition: String(of.partition) })}>${of.topic}</a></th>
+    <td class="right">${of.partition}</td><td class="right more">${of.committed}</td><td class="right more">${of.end}</td><td class="right"><${Lag} lag=${of.lag} waits=${of.waits_ms} /></td>
+    ${[of.locked, of.waiting, of.deliveries, of.dead_letters].map((figure) => html`<td class="right more">${figure == null ? html`<span class="dim">unknown</span>` : number(figure)}</td>`)}</tr>`)}</tbody></table>`;
+
 /** @param {{members: any[]}} props */
 const Members = ({ members }) => html`<table><thead><tr><th scope="col">Client</th><th scope="col">Host</th><th scope="col">Partitions</th><th scope="col" class="more">Member id</th></tr></thead>
-  <tbody>${members.map((of) => html`<tr key=${of.id}><th scope="row">${of.instance ?? of.client}</th><td>${of.host}</td><td>${of.places.map(([topic, partition]) => `${topic} (${partition})`).join(', ') || html`<span class="dim">none</span>`}</td><td class="dim more">${of.id}</td></tr>`)}</tbody></table>`;
+  <tbody>${members.map((of) => html`<tr key=${of.id}><th scope="row">${of.instance ?? of.client}</th><td>${of.host}</td><td class="names">${of.places.map(([topic, partition]) => `${topic} (${partition})`).join(', ') || html`<span class="dim">none</span>`}</td><td class="dim more">${of.id}</td></tr>`)}</tbody></table>`;
 
 /** @param {{name: string, session: any}} props */
 export function Group({ name, session }) {
@@ -105,12 +113,14 @@ export function Group({ name, session }) {
       setTrouble(refused);
     }
   };
+  const isShare = answer.kind === 'share';
+  const hasCommits = !isShare && answer.places.length > 0;
   return html`<div class="bar"><h1>${name}</h1><${Status} answer=${answer} /><span class="dim">${answer.kind}${answer.lag == null ? '' : `, lag of ${count(answer.lag, 'record')}`}</span></div>
     <${Trouble} problem=${problem} />
     <div class="halves"><section><h2>${answer.lag ? 'Why it has lag' : 'How it stands'}</h2><${Why} answer=${answer} may=${session.may_change} again=${again} skip=${skip} /></section>
-      ${answer.places.length > 0 && html`<section><h2>The last hour</h2><${Past} name=${name} /></section>`}</div>
-    ${answer.places.length > 0 && html`<h2>Partitions</h2><${Places} answer=${answer} />`}
+      ${hasCommits && html`<section><h2>The last hour</h2><${Past} name=${name} /></section>`}</div>
+    ${answer.places.length > 0 && html`<h2>Partitions</h2>${isShare ? html`<${SharePlaces} places=${answer.places} />` : html`<${Places} answer=${answer} />`}`}
     <h2>Members</h2>${answer.members?.length ? html`<${Members} members=${answer.members} />` : html`<p class="dim">${answer.members ? 'Nobody is connected.' : 'This kind of group does not say who is in it.'}</p>`}
-    ${session.may_change && answer.places.length > 0 && html`<h2>Reset offsets</h2><${Reset} answer=${answer} wish=${wish} done=${again} />`}
+    ${session.may_change && hasCommits && html`<h2>Reset offsets</h2><${Reset} answer=${answer} wish=${wish} done=${again} />`}
     ${session.may_change && html`<h2>Delete the group</h2><p><${Sure} says="Delete" sure="It forgets where it was." act=${remove} /></p><${Trouble} problem=${trouble} />`}`;
 }

@@ -3,6 +3,7 @@ import { render } from './vendor/preact.js';
 import { useEffect, useState } from './vendor/hooks.js';
 import { ask, signedOut } from './ask.js';
 import { here, html, to, Trouble } from './view.js';
+import { visible } from './words.js';
 import { Entry } from './entry.js';
 import { Overview } from './overview.js';
 import { Topics } from './topics.js';
@@ -86,7 +87,8 @@ function App() {
     }
   };
   useEffect(() => {
-    const moved = () => setPlace(here());
+    // A link with a key may be pasted into a tab that shows the console already.
+    const moved = () => (here().params.key ? look() : setPlace(here()));
     const before = { current: '' };
     const pressed = (/** @type {KeyboardEvent} */ event) => press(event, before);
     signedOut.tell = look;
@@ -101,7 +103,7 @@ function App() {
   const [first = '', name] = place.path;
   const page = PAGES.find(({ path }) => path === first);
   useEffect(() => {
-    document.title = `${[name, name ? '' : page?.name].filter(Boolean).join('')} · Ottla`;
+    document.title = visible(`${[name, name ? '' : page?.name].filter(Boolean).join('')} · Ottla`);
   }, [first, name]);
   if (!session) return html`<main><${Trouble} problem=${problem} /></main>`;
   if (session.asks) return html`<${Entry} asks=${session.asks} problem=${problem} done=${look} />`;

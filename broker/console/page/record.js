@@ -1,48 +1,91 @@
 // One record, in a line and in full.
-import { useState } from './vendor/hooks.js';
+import { useEffect, useMemo, useState } from './vendor/hooks.js';
 import { ask, bytesOf, save } from './ask.js';
-import { Copy, html, Trouble } from './view.js';
+import { FORMATS, fromHex, readableParts, schemaId, toHex, toInteger } from './decode.js';
+import { Copy, html, Sure, Trouble } from './view.js';
 import { bytes, layout, time, zone } from './words.js';
 
 /** Browsers stop to answer with much more than this on a page. */
 const SHOWN_MAX = 500000;
+/** Up to this size, a key or value is loaded in full when its record is opened. */
+const LOADED_MAX = 64000;
 
-/** The id of a schema, where the bytes begin as registries have it. @param {any} of @returns {number | null} */
-const schema = (of) => (of?.hex && of.bytes >= 5 && of.hex.startsWith('00') ? parseInt(of.hex.slice(2, 10), 16) : null);
+/** @typedef {{text?: string, hex?: string, bytes: number, cut?: boolean}} Shown the beginning of a key, value or header value */
 
-/** @param {{of: any}} props */
+/** The size of Java's Integer or Long, and not text. @param {Shown} of @returns {boolean} */
+const isInteger = (of) => of.hex != null && (of.bytes === 4 || of.bytes === 8);
+
+/** @param {{of: Shown | null}} props */
 export function Preview({ of }) {
   if (!of) return html`<span class="null">null</span>`;
   if (of.text === '') return html`<span class="null">empty</span>`;
   if (of.text != null) return html`<span class="line-of">${of.text.slice(0, 400)}</span>`;
-  const id = schema(of);
-  return html`<span class="line-of">0x${of.hex.slice(0, 200)}</span> <span class="dim">${bytes(of.bytes)}${id == null ? '' : `, schema ${id}`}</span>`;
+  const data = fromHex(of.hex ?? '');
+  const id = isInteger(of) ? null : schemaId(data);
+  const readable = isInteger(of) ? toInteger(data) : readableParts(data.subarray(id == null ? 0 : 5)).slice(0, 80);
+  return html`${id != null && html`<span class="tag">schema ${id}</span> `}${readable && `${readable} `}<span class=${readable ? 'dim' : 'line-of'}>0x${toHex(data.subarray(0, 100))}</span> <span class="dim">${bytes(of.bytes)}</span>`;
 }
 
-/** @param {{of: any, part: 'key' | 'value', topic: string, record: any}} props */
+/** A key or value, in a format of the user's choice. @param {{of: Shown, part: 'key' | 'value', topic: string, record: any}} props */
 function Whole({ of, part, topic, record }) {
-  const [all, set] = useState(/** @type {string | null} */ (null));
+  const [loaded, setLoaded] = useState(/** @type {Uint8Array | null} */ (null));
+  const [format, setFormat] = useState(of.text != null ? 'text' : isInteger(of) ? 'integer' : 'hex');
   const [problem, setProblem] = useState(undefined);
-  if (!of) return html`<p class="null">null</p>`;
+  const first = useMemo(() => (of.text != null ? new TextEncoder().encode(of.text) : fromHex(of.hex ?? '')), [of]);
   const get = () => bytesOf({ topic, partition: record.partition, offset: record.offset, part });
-  const trying = (/** @type {() => Promise<void>} */ act) => async () => {
-    try {
-      await act();
-    } catch (trouble) {
-      setProblem(trouble);
-    }
-  };
-  const showAll = trying(async () => {
-    const blob = await get();
-    set(await blob.slice(0, SHOWN_MAX).text());
-  });
-  const keep = trying(async () => save(await get(), `${topic}-${record.partition}-${record.offset}-${part}`));
-  const text = all ?? of.text;
-  const cut = all == null ? of.cut : of.bytes > SHOWN_MAX;
-  const pieces = text != null ? layout(text, cut) : [{ kind: '', text: (of.hex.match(/.{1,64}/g) ?? []).join('\n') }];
+  const all = async () => loaded ?? (of.cut ? new Uint8Array(await (await get()).arrayBuffer()) : first);
+  const showAll = () => all().then(setLoaded, setProblem);
+  useEffect(() => {
+    if (of.cut && (of.bytes <= LOADED_MAX || format === 'Protobuf')) showAll();
+  }, [format]);
+  const keep = () => get().then((blob) => save(blob, `${topic}-${record.partition}-${record.offset}-${part}`), setProblem);
+  const copied = async () => (format === 'hex' ? toHex : FORMATS[format].show)(await all());
+  const shown = (loaded ?? first).subarray(0, SHOWN_MAX);
+  const cut = shown.length < of.bytes;
+  const pieces = useMemo(() => {
+    const text = FORMATS[format].show(shown);
+    return format === 'text' ? layout(text, cut) : [{ kind: '', text }];
+  }, [format, loaded]);
+  const id = schemaId(first);
+  const fitting = Object.keys(FORMATS).filter((name) => FORMATS[name].fits(of.bytes));
   return html`<pre tabindex="0" aria-label=${part}>${pieces.map((piece) => (piece.kind ? html`<span class=${`j-${piece.kind}`}>${piece.text}</span>` : piece.text))}${cut && '…'}</pre>
-    <div class="line">${cut && html`<span class="dim">the beginning of ${bytes(of.bytes)}</span>`}${all == null && of.cut && of.text != null && html`<button type="button" onClick=${showAll}>Show ${of.bytes > SHOWN_MAX ? 'more' : 'all'}</button>`}
-      ${text != null && html`<${Copy} text=${text} />`}<button type="button" class="quiet" onClick=${keep}>Save ${part}</button></div><${Trouble} problem=${problem} />`;
+    <div class="line"><select aria-label=${`Show ${part} as`} value=${format} onChange=${(/** @type {any} */ event) => setFormat(event.target.value)}>${fitting.map((name) => html`<option value=${name}>as ${name}</option>`)}</select>
+      ${id != null && format !== 'integer' && html`<span class="tag">schema ${id}</span>`}
+      <span class="dim">${cut && 'the beginning of '}${bytes(of.bytes)}</span>${cut && !loaded && html`<button type="button" onClick=${showAll}>Show ${of.bytes > SHOWN_MAX ? 'more' : 'all'}</button>`}
+      <${Copy} text=${copied} /><button type="button" class="quiet" onClick=${keep}>Save ${part}</button></div><${Trouble} problem=${problem} />`;
+}
+
+/** A header's value in the format of a saved record. @param {string | {base64: string} | null} value @returns {Shown | null} */
+function shownHeader(value) {
+  if (value == null) return null;
+  if (typeof value === 'string' && !/[\0-\b]/.test(value)) return { text: value.slice(0, SHOWN_MAX), bytes: value.length, cut: value.length > SHOWN_MAX };
+  const data = typeof value === 'string' ? new TextEncoder().encode(value) : Uint8Array.from(atob(value.base64), (letter) => letter.charCodeAt(0));
+  return { hex: toHex(data.subarray(0, SHOWN_MAX)), bytes: data.length, cut: data.length > SHOWN_MAX };
+}
+
+/** @param {{name: string, value: Shown | null}} props */
+function Header({ name, value }) {
+  if (!value) return html`<div><dt>${name}</dt><dd><span class="null">null</span></dd></div>`;
+  const text = value.text ?? `0x${value.hex}${isInteger(value) ? ` (${toInteger(fromHex(value.hex ?? ''))})` : ''}`;
+  const isLong = text.length > 200 || text.includes('\n');
+  return html`<div class=${isLong ? 'long' : ''}><dt>${name}</dt><dd>${isLong ? html`<pre tabindex="0">${text}</pre>` : text}
+    ${value.cut && html`<span class="dim">… the beginning of ${bytes(value.bytes)}</span>`}</dd></div>`;
+}
+
+/** A list has only the beginning of long headers; the rest is loaded here. @param {{of: any, topic: string}} props */
+function Facts({ of, topic }) {
+  const [all, setAll] = useState(/** @type {[string, Shown | null][] | null} */ (null));
+  const [problem, setProblem] = useState(undefined);
+  useEffect(() => {
+    if (!of.headers_cut) return;
+    bytesOf({ topic, partition: of.partition, offset: of.offset, part: 'headers' }).then((blob) => blob.text())
+      .then((text) => setAll(JSON.parse(text).map((/** @type {any} */ { key, value }) => [key, shownHeader(value)])), setProblem);
+  }, []);
+  const written = of.raw_time ? `${of.raw_time}, which is no date in milliseconds` : `${time(of.time, false, 0)} ${zone(false, new Date(of.time))}`;
+  return html`<dl class="facts"><div><dt>Written</dt><dd>${of.time < 0 ? 'no time' : written}${of.appended ? ' by the broker' : ''}</dd></div>
+    <div><dt>Compression</dt><dd>${of.codec}</dd></div>${of.transaction && html`<div><dt>Transaction</dt><dd>${of.transaction}</dd></div>`}
+    ${(all ?? of.headers).map((/** @type {[string, Shown | null]} */ [name, value]) => html`<${Header} name=${name} value=${value} />`)}
+    ${!all && of.headers_left_out > 0 && html`<div><dt>Headers</dt><dd>${of.headers_left_out} more</dd></div>`}</dl><${Trouble} problem=${problem} />`;
 }
 
 /** @param {{of: any, topic: string, may: boolean}} props */
@@ -55,11 +98,10 @@ export function Detail({ of, topic, may }) {
       set({ problem });
     }
   };
-  return html`<dl class="facts"><div><dt>Written</dt><dd>${time(of.time, false, 0)} ${zone(false, new Date(of.time))}${of.appended ? ' by the broker' : ''}</dd></div>
-      <div><dt>Compression</dt><dd>${of.codec}</dd></div>${of.transaction && html`<div><dt>Transaction</dt><dd>${of.transaction}</dd></div>`}
-      ${of.headers.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value ? value.text ?? `0x${value.hex}` : html`<span class="null">null</span>`}</dd></div>`)}
-      ${of.headers_left_out > 0 && html`<div><dt>Headers</dt><dd>${of.headers_left_out} more</dd></div>`}</dl>
-    ${of.key && (of.key.cut || of.key.text == null) && html`<h2 class="minor">Key</h2><${Whole} of=${of.key} part="key" topic=${topic} record=${of} />`}
-    <h2 class="minor">Value</h2><${Whole} of=${of.value} part="value" topic=${topic} record=${of} />
-    ${may && html`<div class="line"><button type="button" onClick=${again}>Send again</button><span role="status">${state.sent && `Stored once more: partition ${state.sent.partition}, offset ${state.sent.offset}`}</span></div><${Trouble} problem=${state.problem} />`}`;
+  const part = (/** @type {'key' | 'value'} */ name) => (of[name] ? html`<${Whole} of=${of[name]} part=${name} topic=${topic} record=${of} />` : html`<p class="null">null</p>`);
+  const warning = `A copy is appended to partition ${of.partition}, and every consumer gets it${of.key ? ' as the newest record of its key' : ''}.`;
+  return html`<${Facts} of=${of} topic=${topic} />
+    ${of.key && html`<h2 class="minor">Key</h2>${part('key')}`}
+    <h2 class="minor">Value</h2>${part('value')}
+    ${may && html`<div class="line"><${Sure} says="Send again" sure=${warning} act=${again} /><span role="status">${state.sent && `Stored once more: partition ${state.sent.partition}, offset ${state.sent.offset}`}</span></div><${Trouble} problem=${state.problem} />`}`;
 }

@@ -1,20 +1,26 @@
 // Records: from where one wants, looked through, and followed.
 import { useEffect, useRef, useState } from './vendor/hooks.js';
-import { ask, bytesOf, save, useAnswer } from './ask.js';
-import { change, focused, html, Trouble } from './view.js';
+import { ask, useAnswer } from './ask.js';
+import { download } from './export.js';
+import { change, Done, focused, html, State, Trouble } from './view.js';
 import { Detail, Preview } from './record.js';
-import { bytes, number, time, zone } from './words.js';
+import { bytes, localTime, number, time, zone } from './words.js';
 
 /** How many are shown at first, and how many at most while following. */
 const PAGE = 100;
 const KEPT = 1000;
+/** The end of a span that follows its partition. */
+const FOREVER = '9223372036854775807';
 
 const FROM = [['end', 'Newest first'], ['start', 'Oldest first'], ['time', 'From a time'], ['offset', 'From an offset'], ['group', 'Where a group stands']];
 const PARTS = [['any', 'anywhere'], ['key-is', 'as the key'], ['key', 'in the key'], ['value', 'in the value'], ['headers', 'in headers']];
 
-/** @typedef {{rows: any[], seen: number, bytes: number, at: any, over: boolean, busy: boolean, all: number, own: number | null, skipped: number, problem?: any}} Found */
+/**
+ * `at` is where reading goes on, and `top` where the newest-first list ends: following continues there, so that nothing lies between.
+ * @typedef {{rows: any[], seen: number, bytes: number, at: any, top: any, over: boolean, busy: boolean, all: number, own: number | null, offline: number[], problem?: any}} Found
+ */
 /** @type {Found} */
-const NOTHING = { rows: [], seen: 0, bytes: 0, at: null, over: false, busy: false, all: 0, own: null, skipped: 0 };
+const NOTHING = { rows: [], seen: 0, bytes: 0, at: null, top: null, over: false, busy: false, all: 0, own: null, offline: [] };
 
 const id = (/** @type {any} */ of) => `${of.partition}:${of.offset}`;
 
@@ -35,48 +41,64 @@ function sorted(rows, newest) {
 }
 
 /**
- * Reads until enough is found; the next call goes on from there.
- * @param {{topic: string, params: any, found: Found, set: (found: Found) => void, signal: AbortSignal}} run
+ * Reads until enough is found; the next call goes on from there. Following changes the list meanwhile, so it is not kept here.
+ * @param {{topic: string, params: any, get: () => Found, update: (changes: Partial<Found>) => void, signal: AbortSignal}} run
  */
-async function read({ topic, params, found, set, signal }) {
+async function read({ topic, params, get, update, signal }) {
   const { find = '', in: part = 'any', partition = '', everywhere = '' } = params;
   const from = beginning(params);
   const what = { text: find, in: part };
-  const enough = found.rows.length + PAGE;
   const backwards = from === 'end';
-  let now = { ...found, busy: true, problem: undefined };
-  set(now);
+  update({ busy: true, problem: undefined });
   try {
     const place = async (/** @type {boolean} */ all) => {
       const partitions = partition === '' ? [] : [Number(partition)];
       const begin = await ask('position', { topic, from, partitions, find: what, everywhere: all }, signal);
-      now = { ...now, at: begin.at, all: begin.records, own: begin.partition_of_key, over: false };
+      const ends = Object.entries(begin.at).map(([index, [, end]]) => [index, [end, end, FOREVER]]);
+      update({ at: begin.at, top: { ...Object.fromEntries(ends), ...get().top }, all: begin.records, own: begin.partition_of_key, offline: begin.offline, over: false });
     };
-    if (!now.at) await place(Boolean(everywhere));
-    while (!signal.aborted && !now.over && now.rows.length < enough) {
-      const answer = await ask('records', { topic, at: now.at, backwards, find: what, limit: PAGE }, signal);
-      now = { ...now, at: answer.at, over: answer.over, seen: now.seen + answer.seen, bytes: now.bytes + answer.bytes, rows: sorted([...now.rows, ...answer.records], backwards) };
+    if (!get().at) await place(Boolean(everywhere));
+    for (let missing = PAGE; !signal.aborted && !get().over && missing > 0;) {
+      const answer = await ask('records', { topic, at: get().at, backwards, find: what, limit: missing }, signal);
+      const before = get();
+      missing -= answer.records.length;
+      update({ at: answer.at, over: answer.over, seen: before.seen + answer.seen, bytes: before.bytes + answer.bytes, rows: sorted([...before.rows, ...answer.records], backwards) });
       // Not every producer chooses partitions as Java's does.
-      if (now.over && now.own != null && !now.rows.length) await place(true);
-      if (!signal.aborted) set(now);
+      if (answer.over && get().own != null && !get().rows.length) await place(true);
     }
-    set({ ...now, busy: false });
+    update({ busy: false });
   } catch (problem) {
-    if (problem.name !== 'AbortError') set({ ...now, busy: false, problem });
+    if (problem.name !== 'AbortError') update({ busy: false, problem });
   }
 }
 
+/** Adds live records. The oldest rows make room, and "Show more" reads them again. @param {Found} found @param {any[]} records @returns {Partial<Found>} */
+function withNewer(found, records) {
+  const rows = sorted([...records, ...found.rows], true);
+  if (rows.length <= KEPT || found.busy) return { rows };
+  const at = { ...found.at };
+  const kept = [];
+  for (const partition of new Set(rows.map((row) => row.partition))) {
+    // By offset, not by time: a partition's rows stay contiguous even if its timestamps are out of order.
+    const own = rows.filter((row) => row.partition === partition).sort((a, b) => (BigInt(a.offset) < BigInt(b.offset) ? 1 : -1));
+    const room = rows.slice(0, KEPT).filter((row) => row.partition === partition).length;
+    kept.push(...own.slice(0, room));
+    if (own.length > room) at[partition] = Array(3).fill(String(BigInt(own[room].offset) + 1n));
+  }
+  return { at, over: false, rows: sorted(kept, true) };
+}
+
 /**
- * Shows what arrives, as long as the page is seen.
- * @param {{topic: string, params: any, add: (records: any[], skipped: number) => void, signal: AbortSignal}} run
+ * Shows what arrives, as long as the page is seen. Returns true when more arrived than one response holds.
+ * @param {{topic: string, params: any, get: () => Found, update: (changes: Partial<Found>) => void, signal: AbortSignal}} run
+ * @returns {Promise<boolean>}
  */
-async function follow({ topic, params, add, signal }) {
+async function follow({ topic, params, get, update, signal }) {
   const { find = '', in: part = 'any', partition = '' } = params;
   const what = { text: find, in: part };
   const begin = async () => (await ask('position', { topic, from: 'now', partitions: partition === '' ? [] : [Number(partition)], find: what, everywhere: true }, signal)).at;
   const seen = () => new Promise((done) => document.addEventListener('visibilitychange', done, { once: true }));
   const rest = (/** @type {number} */ ms) => new Promise((done) => setTimeout(done, ms));
-  const sum = (/** @type {any} */ at) => Object.values(at).reduce((all, [, next]) => all + BigInt(next), 0n);
   let at = null;
   while (!signal.aborted) {
     try {
@@ -84,49 +106,24 @@ async function follow({ topic, params, add, signal }) {
         await seen();
         continue;
       }
-      at ??= await begin();
+      at ??= { ...await begin(), ...get().top };
       const asked = Date.now();
       const answer = await ask('records', { topic, at, find: what, limit: PAGE, wait_ms: 1500 }, signal);
       at = answer.at;
+      // A partition that follows is over only if its log was cut back, as when the topic is created again.
+      if (answer.full || Object.values(at).some(([, next]) => next === FOREVER)) {
+        await rest(500);
+        return !signal.aborted;
+      }
+      update({ top: at, ...(answer.records.length > 0 && withNewer(get(), answer.records)) });
       // With many pages open the broker does not wait: then this one does.
       if (!answer.records.length && Date.now() - asked < 500) await rest(1500);
-      let skipped = 0;
-      if (answer.records.length >= PAGE) {
-        // Nobody reads so fast: what is newest counts.
-        await rest(500);
-        const end = await begin();
-        skipped = Number(sum(end) - sum(at));
-        at = end;
-      }
-      add(answer.records, Math.max(skipped, 0));
-    } catch (problem) {
-      if (signal.aborted) return;
+    } catch {
       at = null;
       await rest(2000);
     }
   }
-}
-
-/** What was found, a record a line, with values in full. @param {string} topic @param {any[]} rows */
-async function download(topic, rows) {
-  const whole = async (/** @type {any} */ of, /** @type {string} */ part) => {
-    const shown = of[part];
-    if (!shown || shown.text != null && !shown.cut) return shown && shown.text;
-    const all = new Uint8Array(await (await bytesOf({ topic, partition: of.partition, offset: of.offset, part })).arrayBuffer());
-    try {
-      return new TextDecoder('utf-8', { fatal: true }).decode(all);
-    } catch {
-      return { hex: [...all].map((byte) => byte.toString(16).padStart(2, '0')).join('') };
-    }
-  };
-  const lines = [];
-  for (const of of rows) {
-    const headers = of.headers.map(([name, value]) => [name, value && (value.text ?? { hex: value.hex })]);
-    const rest = JSON.stringify({ timestamp: of.time, key: await whole(of, 'key'), value: await whole(of, 'value'), headers });
-    // Digits as they are: no number of JavaScript holds every offset.
-    lines.push(`{"partition":${of.partition},"offset":${of.offset},${rest.slice(1)}\n`);
-  }
-  save(new Blob(lines, { type: 'application/x-ndjson' }), `${topic}.jsonl`);
+  return false;
 }
 
 /** @param {{params: any, topic: any}} props */
@@ -142,10 +139,12 @@ function Where({ params, topic }) {
   useEffect(() => type(find), [find]);
   const pick = (/** @type {string} */ name) => (/** @type {any} */ event) => change({ [name]: event.target.value, everywhere: '' });
   const { answer: groups } = useAnswer('groups', { sort: '-lag' }, 0);
-  const local = (/** @type {number} */ ms) => new Date(ms - new Date(ms).getTimezoneOffset() * 60000).toISOString().slice(0, 19);
+  // A link has the time in UTC, so that it means the same moment in every time zone.
+  const moment = (/** @type {number} */ ms) => (Number.isNaN(ms) ? '' : new Date(ms).toISOString().replace(/\.\d+Z/, 'Z'));
   return html`<div class="filters">
-    <select aria-label="Begin" value=${from} onChange=${(/** @type {any} */ event) => change({ from: event.target.value, at: event.target.value === 'time' ? local(Date.now() - 3600000) : '' })}>${FROM.map(([value, title]) => html`<option value=${value}>${title}</option>`)}</select>
-    ${from === 'time' && html`<input type="datetime-local" step="1" aria-label="Time" defaultValue=${at} onChange=${pick('at')} />`}
+    <select aria-label="Begin" value=${from} onChange=${(/** @type {any} */ event) => change({ from: event.target.value, at: event.target.value === 'time' ? moment(Date.now() - 3600000) : '' })}>${FROM.map(([value, title]) => html`<option value=${value}>${title}</option>`)}</select>
+    ${from === 'time' && html`<input type="datetime-local" step="1" aria-label="Time" defaultValue=${localTime(Date.parse(at))}
+      onChange=${(/** @type {any} */ event) => change({ at: moment(Date.parse(event.target.value)), everywhere: '' })} /><span class="dim check">${zone(false, new Date(Date.parse(at) || Date.now()))}</span>`}
     ${from === 'offset' && html`<input inputmode="numeric" aria-label="Offset" placeholder="Offset" defaultValue=${at} onChange=${pick('at')} ref=${at ? undefined : focused} />`}
     ${from === 'group' && html`<select aria-label="Group" value=${at} onChange=${pick('at')}><option value="">Which group?</option>${groups?.rows.map((/** @type {any} */ of) => html`<option value=${of.name}>${of.name}</option>`)}</select>`}
     <input type="search" class="search" aria-label="Find in records" placeholder="Find in records  /" value=${typed} onInput=${(/** @type {any} */ event) => look(event.target.value)} />
@@ -154,8 +153,8 @@ function Where({ params, topic }) {
   </div>`;
 }
 
-/** How far it is. @param {{found: Found, find: string, stop: () => void, more: () => void}} props */
-function Progress({ found, find, stop, more }) {
+/** How far it is. @param {{found: Found, find: string, note: string, stop: () => void, more: () => void}} props */
+function Progress({ found, find, note, stop, more }) {
   const says = find
     ? `${number(found.rows.length)} found in ${number(found.seen)} of ${number(found.all)} records, ${bytes(found.bytes)} read`
     : `${number(found.rows.length)} shown`;
@@ -163,59 +162,90 @@ function Progress({ found, find, stop, more }) {
     ${found.busy && find && html`<button type="button" onClick=${stop}>Stop</button>`}
     ${!found.busy && !found.over && found.at && html`<button type="button" onClick=${more}>${find ? 'Go on' : 'Show more'}</button>`}
     ${found.own != null && html`<span class="dim">Partition ${found.own} is where this key belongs. <button type="button" class="quiet" onClick=${() => change({ everywhere: '1' })}>Look everywhere</button></span>`}
-    ${found.skipped > 0 && html`<span class="dim">${number(found.skipped)} came too fast to be shown</span>`}</div>`;
+    ${found.offline.length > 0 && html`<${State} kind="warn">Not listed, because there is no leader: partition ${found.offline.join(', ')}</${State}>`}
+    ${note && html`<span class="dim">${note}</span>`}</div>`;
+}
+
+/**
+ * The list for the page's address, and its controls.
+ * @param {string} topic @param {any} params @returns {{found: Found, note: string, more: () => void, stop: () => void}}
+ */
+function useList(topic, params) {
+  const { from = 'end', at = '', find = '', in: part = 'any', partition = '', live = '1', open = '', everywhere = '' } = params;
+  const query = [from, at, find, part, partition, everywhere].join('\n');
+  const [found, set] = useState(NOTHING);
+  // The query for which records came faster than they can be followed, and how often.
+  const [overflow, setOverflow] = useState({ query: '', times: 0 });
+  const last = useRef(NOTHING);
+  const reading = useRef(new AbortController());
+  const run = (/** @type {AbortSignal} */ signal) => ({
+    topic, params, signal,
+    get: () => last.current,
+    update(/** @type {Partial<Found>} */ changes) {
+      if (signal.aborted) return;
+      last.current = { ...last.current, ...changes };
+      // A list that starts again keeps its old rows on the screen until it has new ones.
+      set((shown) => (last.current.busy && !last.current.rows.length ? { ...last.current, rows: shown.rows } : last.current));
+    },
+  });
+  const more = () => {
+    reading.current.abort();
+    reading.current = new AbortController();
+    read(run(reading.current.signal));
+  };
+  useEffect(() => {
+    last.current = NOTHING;
+    set(NOTHING);
+    if (beginning(params)) more();
+    return () => reading.current.abort();
+  }, [query]);
+  const isLive = from === 'end' && live === '1';
+  // New rows would push an opened record off the screen.
+  const isPaused = isLive && found.rows.some((row) => id(row) === open);
+  const follows = isLive && !isPaused && found.top != null;
+  useEffect(() => {
+    if (!follows || !last.current.top) return undefined;
+    const control = new AbortController();
+    follow(run(control.signal)).then((isBehind) => {
+      if (!isBehind) return;
+      // Skipping to the end would leave a hole, so the list starts again from there.
+      last.current = NOTHING;
+      more();
+      setOverflow(({ times }) => ({ query, times: times + 1 }));
+    });
+    return () => control.abort();
+  }, [query, follows, overflow]);
+  const stop = () => {
+    reading.current.abort();
+    last.current = { ...last.current, busy: false };
+    set(last.current);
+  };
+  const note = isPaused ? 'Live is paused while a record is open' : isLive && overflow.query === query ? 'Records came too fast to be followed: the list started again from the newest' : '';
+  return { found, note, more, stop };
 }
 
 /** @param {{topic: any, params: any, may: boolean}} props */
 export function Records({ topic, params, may }) {
-  const { from = 'end', at = '', find = '', in: part = 'any', partition = '', live = '1', open = '', everywhere = '', utc = '' } = params;
-  const [found, set] = useState(NOTHING);
-  const last = useRef(NOTHING);
-  const run = useRef(new AbortController());
-  const show = (/** @type {Found} */ next) => {
-    last.current = next;
-    set(next);
-  };
+  const { from = 'end', find = '', live = '1', open = '', utc = '' } = params;
   const name = topic.name;
-  const begin = (/** @type {Found} */ before) => {
-    run.current.abort();
-    run.current = new AbortController();
-    const { signal } = run.current;
-    read({ topic: name, params, found: before, signal, set: (next) => signal.aborted || show({ ...next, rows: sorted([...next.rows, ...last.current.rows], from === 'end') }) });
+  const { found, note, more, stop } = useList(name, params);
+  const [saving, setSaving] = useState(/** @type {{busy?: boolean, said?: string, problem?: any}} */ ({}));
+  useEffect(() => setSaving({}), [from, find]);
+  const keep = () => {
+    setSaving({ busy: true });
+    download(name, found.rows).then((said) => setSaving({ said }), (problem) => setSaving({ problem }));
   };
-  const query = [from, at, find, part, partition, everywhere].join('\n');
-  useEffect(() => {
-    last.current = NOTHING;
-    set(NOTHING);
-    if (beginning(params)) begin(NOTHING);
-    return () => run.current.abort();
-  }, [query]);
   const follows = from === 'end' && live === '1';
-  useEffect(() => {
-    if (!follows) return undefined;
-    const control = new AbortController();
-    const add = (/** @type {any[]} */ records, /** @type {number} */ skipped) => {
-      if (!records.length && !skipped || control.signal.aborted) return;
-      const before = last.current;
-      show({ ...before, skipped: before.skipped + skipped, rows: sorted([...records, ...before.rows], true).slice(0, KEPT) });
-    };
-    follow({ topic: name, params, add, signal: control.signal });
-    return () => control.abort();
-  }, [query, follows]);
-  const stop = () => {
-    run.current.abort();
-    show({ ...last.current, busy: false });
-  };
   const isUtc = utc === '1';
   return html`<div class="bar"><${Where} params=${params} topic=${topic} />
       <span class="end">${from === 'end' && html`<button type="button" class="live" aria-pressed=${follows} onClick=${() => change({ live: follows ? '0' : '' })}><span aria-hidden="true">${follows ? '●' : '○'}</span> Live</button>`}
-      <button type="button" disabled=${!found.rows.length} onClick=${() => download(name, found.rows)}>Save</button></span></div>
-    <${Trouble} problem=${found.problem} />
-    ${beginning(params) && html`<${Progress} found=${found} find=${find} stop=${stop} more=${() => begin(last.current)} />`}
+      <button type="button" disabled=${!found.rows.length || saving.busy} onClick=${keep}>Save</button></span></div>
+    <${Trouble} problem=${found.problem ?? saving.problem} /><${Done} says=${saving.said} />
+    ${beginning(params) && html`<${Progress} found=${found} find=${find} note=${note} stop=${stop} more=${more} />`}
     ${found.rows.length > 0 && html`<table class="records"><thead><tr><th scope="col" class="time">Time <button type="button" class="quiet" title="Switch between local time and UTC" onClick=${() => change({ utc: isUtc ? '' : '1' })}>${zone(isUtc)}</button></th>
         <th scope="col" class="place"><span class="more">Partition, </span>Offset</th><th scope="col" class="key">Key</th><th scope="col">Value</th></tr></thead>
       <tbody>${found.rows.map((of) => html`<${Row} key=${id(of)} of=${of} topic=${name} utc=${isUtc} may=${may} open=${open === id(of)} />`)}</tbody></table>`}
-    ${found.rows.length > 30 && !found.busy && !found.over && html`<p class="pages"><button type="button" onClick=${() => begin(last.current)}>${find ? 'Go on' : 'Show more'}</button></p>`}
+    ${found.rows.length > 30 && !found.busy && !found.over && html`<p class="pages"><button type="button" onClick=${more}>${find ? 'Go on' : 'Show more'}</button></p>`}
     ${!found.rows.length && found.over && html`<p class="empty">${find ? `Nothing has “${find}” there. Look elsewhere: another place to begin, or anywhere in the record.` : follows ? 'No records yet. What arrives shows up here by itself.' : 'No records from there on.'}</p>`}`;
 }
 
@@ -228,7 +258,7 @@ function Row({ of, topic, utc, may, open }) {
     if (open) row.current?.scrollIntoView({ block: 'nearest' });
   }, []);
   return html`<tr ref=${row} class=${open ? 'open' : ''} onClick=${(/** @type {any} */ event) => event.target.closest('button, a') || toggle()}>
-      <td class="time">${time(of.time, utc)}</td>
+      <td class="time">${of.time > 0 && of.raw_time || time(of.time, utc)}</td>
       <td class="place"><button type="button" class="quiet" data-row aria-expanded=${open} onClick=${toggle}><span class="dim">${of.partition} </span>${of.offset}</button></td>
       <td class="key"><${Preview} of=${of.key} /></td>
       <td>${of.transaction && of.transaction !== 'committed' && html`<span class="tag">${of.transaction}</span> `}<${Preview} of=${of.value} /></td></tr>

@@ -11,6 +11,9 @@ function headersOf(text) {
   });
 }
 
+/** Whether a field is sent as typed or holds hexadecimal bytes. @param {{part: string}} props */
+const Format = ({ part }) => html`<label class="check">${part} as <select name=${`${part}-format`}><option value="text">text</option><option value="hex">hex</option></select></label>`;
+
 /** @param {{topic: string, done: () => void, short?: boolean}} props */
 export function Send({ topic, done, short = false }) {
   const [state, set] = useState(/** @type {any} */ ({}));
@@ -26,6 +29,7 @@ export function Send({ topic, done, short = false }) {
         key: text('key') || null,
         value: fields.has('null') ? null : text('value'),
         headers: headersOf(text('headers')),
+        formats: { key: text('key-format') || 'text', value: text('value-format') || 'text', headers: text('headers-format') || 'text' },
         partition: text('partition') === '' ? null : Number(text('partition')),
       });
       set({ sent: { ...sent, name } });
@@ -40,10 +44,11 @@ export function Send({ topic, done, short = false }) {
     ${!short && html`<label>Partition <input name="partition" type="number" min="0" placeholder="by the key" /></label>`}
     <label class="wide">Value ${short ? html`<input name="value" defaultValue="Hello, Ottla" />` : html`<textarea name="value" rows="6"></textarea>`}</label>
     ${!short && html`<label class="wide check"><input type="checkbox" name="null" /> No value: with compaction this deletes the key</label>
-      <label class="wide">Headers <textarea name="headers" rows="2" placeholder="name: value"></textarea></label>`}
+      <label class="wide">Headers <textarea name="headers" rows="2" placeholder="name: value"></textarea></label>
+      <div class="wide line">Send <${Format} part="key" /><${Format} part="value" /><${Format} part="headers" /></div>`}
     <button class="main" disabled=${state.busy}>Send</button>
     <span role="status">${state.sent && html`Stored: partition ${state.sent.partition}, offset ${state.sent.offset}. <a href=${to(['topics', state.sent.name])}>See it</a>`}</span>
     <${Trouble} problem=${state.problem} />
-    ${!short && html`<p class="dim wide">Bytes that are no text can be written as 0x00ff.</p>`}
+    ${!short && html`<p class="dim wide">Hex is two digits for each byte, such as 00 ff. Without a partition, the key is hashed as Java's producer does it; librdkafka's default differs, so name the partition for a key that it writes.</p>`}
   </form>`;
 }

@@ -36,9 +36,9 @@ export function Transactions({ session }) {
   const open = answer.rows.filter((/** @type {any} */ of) => !of.over);
   const over = answer.rows.filter((/** @type {any} */ of) => of.over);
   return html`<h1>Transactions</h1><${Trouble} problem=${problem ?? trouble} /><${Done} says=${said} />
-    ${open.length ? html`<table><thead><tr><th scope="col">Transactional id</th><th scope="col">State</th><th scope="col">Open for</th><th scope="col">Times out</th><th scope="col">Holds back</th><td></td></tr></thead>
-      <tbody>${open.map((/** @type {any} */ of) => html`<tr key=${of.name}><th scope="row">${of.name}</th><td><${State} kind="warn">${of.state}</${State}></td><td>${of.since && span(answer.at - of.since)}</td>
-        <td>${of.since && (answer.at - of.since < of.timeout_ms ? `in ${span(of.since + of.timeout_ms - answer.at)}` : 'now')}</td><td><${Held} places=${of.places} /></td>
+    ${open.length ? html`<table><thead><tr><th scope="col">Transactional id</th><th scope="col" class="more">State</th><th scope="col">Open for</th><th scope="col" class="more">Times out</th><th scope="col">Holds back</th><td></td></tr></thead>
+      <tbody>${open.map((/** @type {any} */ of) => html`<tr key=${of.name}><th scope="row">${of.name}</th><td class="more"><${State} kind="warn">${of.state}</${State}></td><td>${of.since && span(answer.at - of.since)}</td>
+        <td class="more">${of.since && (answer.at - of.since < of.timeout_ms ? `in ${span(of.since + of.timeout_ms - answer.at)}` : 'now')}</td><td class="names"><${Held} places=${of.places} /></td>
         <td class="right">${session.may_change && html`<${Sure} says="Abort" sure=${ABORTING} act=${() => abort(of.name)} />`}</td></tr>`)}</tbody></table>`
     : html`<p class="empty">${answer.count ? 'No transaction is open: nobody is held back.' : 'No producer has used transactions yet. One with a transactional.id shows up here.'}</p>`}
     ${over.length > 0 && html`<h2>Over</h2><table><thead><tr><th scope="col">Transactional id</th><th scope="col">Last state</th><th scope="col" class="right">Producer</th></tr></thead><tbody>${over.map((/** @type {any} */ of) => html`<tr key=${of.name}><th scope="row">${of.name}</th><td>${of.state}</td><td class="right">${of.producer}</td></tr>`)}</tbody></table>`}`;

@@ -2,9 +2,13 @@
 import { h } from './vendor/preact.js';
 import { useState } from './vendor/hooks.js';
 import htm from './vendor/htm.js';
-import { number, span } from './words.js';
+import { number, span, visible } from './words.js';
 
-export const html = htm.bind(h);
+/** @param {any} child @returns {any} */
+const escaped = (child) => (typeof child === 'string' ? visible(child) : Array.isArray(child) ? child.map(escaped) : child);
+
+/** Every text node passes through here, so no name or key can reverse what stands beside it. */
+export const html = htm.bind((/** @type {any} */ type, /** @type {any} */ props, /** @type {any[]} */ ...children) => h(type, props, ...children.map(escaped)));
 
 /** The address within the page: a path and its parameters. @param {string[]} path @param {Record<string, string>} params @returns {string} */
 export function to(path, params = {}) {
@@ -40,15 +44,21 @@ export const Trouble = ({ problem }) => problem && html`
 /** For a field that somebody has just asked for: as `ref` it takes the focus once. @param {HTMLElement | null} field */
 export const focused = (field) => field?.focus();
 
-/** A text with a button that copies it. @param {{text: string, label?: string}} props */
+/** A button that copies a text, which may have to be loaded first. @param {{text: string | (() => Promise<string>), label?: string}} props */
 export function Copy({ text, label = 'Copy' }) {
-  const [done, set] = useState(false);
+  const [outcome, set] = useState('');
   const copy = async () => {
-    await navigator.clipboard.writeText(text);
-    set(true);
-    setTimeout(() => set(false), 1500);
+    try {
+      // Safari allows a write only during the click, so it gets the promise of the text.
+      const blob = (async () => new Blob([typeof text === 'string' ? text : await text()], { type: 'text/plain' }))();
+      await navigator.clipboard.write([new ClipboardItem({ 'text/plain': blob })]);
+      set('Copied');
+    } catch {
+      set('Not copied');
+    }
+    setTimeout(() => set(''), 1500);
   };
-  return html`<button type="button" class="quiet" onClick=${copy}>${done ? 'Copied' : label}</button>`;
+  return html`<button type="button" class="quiet" onClick=${copy}>${outcome || label}</button>`;
 }
 
 /** A command, ready to be copied. @param {{text: string}} props */

@@ -61,9 +61,19 @@ export function zone(utc, at = new Date()) {
   return `${minutes < 0 ? '−' : '+'}${two(Math.floor(size / 60))}:${two(size % 60)}`;
 }
 
+/** The start of the year 9999; as DATE_MAX in shown.rs. */
+const DATE_MAX = 253370764800000;
+
+/** A time as a `datetime-local` field takes it. @param {number} ms @returns {string} */
+export const localTime = (ms) => (Math.abs(ms) < DATE_MAX ? new Date(ms - new Date(ms).getTimezoneOffset() * 60000).toISOString().slice(0, 19) : '');
+
+/** Replaces the characters that reverse the text after them, such as U+202E, by their codes. @param {string} text @returns {string} */
+export const visible = (text) => text.replace(/[\u202a-\u202e\u2066-\u2069]/g, (control) => `\\u{${control.charCodeAt(0).toString(16)}}`);
+
 /** A time to the millisecond; with its date unless that is today. @param {number} ms @param {boolean} utc @param {number} now @returns {string} */
 export function time(ms, utc, now = Date.now()) {
   if (ms < 0) return 'no time';
+  if (!(ms < DATE_MAX)) return String(ms);
   const shift = (/** @type {number} */ of) => new Date(utc ? of : of - new Date(of).getTimezoneOffset() * 60000);
   const [day, clock] = shift(ms).toISOString().slice(0, 23).split('T');
   return day === shift(now).toISOString().slice(0, 10) ? clock : `${day} ${clock}`;

@@ -109,9 +109,11 @@ pub(crate) async fn list(asking: &Asking) -> Result<Value, Problem> {
         Err(problem) => problem.json(),
     };
     let authorizer = asking.host.authorizer();
-    let super_users = authorizer
-        .as_ref()
-        .map(|of| of.super_users.iter().map(ToString::to_string).collect::<Vec<_>>());
+    // Their names are the accounts worth attacking: they need the same permission as the ACLs.
+    let super_users = authorizer.as_ref().map(|of| {
+        let visible = of.super_users.iter().filter(|_| acls.is_ok());
+        visible.map(ToString::to_string).collect::<Vec<_>>()
+    });
     Ok(json!({
         "users": part(users),
         "quotas": part(quotas),

@@ -40,33 +40,81 @@ impl Find {
 #[derive(Debug)]
 pub(crate) struct Needle {
     part: Part,
-    finder: Finder<'static>,
-    /// Small letters find large ones, too; large ones only themselves.
-    ignores_case: bool,
+    text: Finder<'static>,
+    /// The bytes that a text such as `0x00ff` also stands for.
+    bytes: Option<Finder<'static>>,
+    /// The case-folded text. A search without capital letters ignores case; any other is exact.
+    folded: Option<Finder<'static>>,
+    is_ascii: bool,
 }
 
-/// Bytes for `0x00ff`, and the text itself otherwise.
-pub(crate) fn bytes_of(text: &str) -> Vec<u8> {
-    let digits = text.strip_prefix("0x").filter(|digits| {
-        !digits.is_empty()
-            && digits.len().is_multiple_of(2)
-            && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
-    });
-    let Some(digits) = digits else { return text.as_bytes().to_vec() };
-    let pairs = digits.as_bytes().chunks(2).filter_map(|pair| std::str::from_utf8(pair).ok());
-    pairs.filter_map(|pair| u8::from_str_radix(pair, 16).ok()).collect()
+/// The bytes of pairs of hexadecimal digits.
+pub(crate) fn decode_hex(digits: &str) -> Option<Vec<u8>> {
+    let (pairs, []) = digits.as_bytes().as_chunks::<2>() else { return None };
+    let digit = |digit: u8| u8::try_from(char::from(digit).to_digit(16)?).ok();
+    pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?)).collect()
+}
+
+/// The bytes that `0x00ff` stands for; `None` for any other text.
+pub(crate) fn hex_bytes(text: &str) -> Option<Vec<u8>> {
+    decode_hex(text.strip_prefix("0x")?).filter(|bytes| !bytes.is_empty())
+}
+
+/// Removes differences of case from the text within `bytes`. Going through upper case also unites `ς` with
+/// `σ` and `ß` with `ss`.
+fn fold_case(bytes: &[u8]) -> Vec<u8> {
+    let mut folded = Vec::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            match letter {
+                _ if letter.is_ascii() => folded.push(letter.to_ascii_lowercase() as u8),
+                // Its lower case is an `i` with a second dot, which nobody types.
+                'İ' => folded.push(b'i'),
+                _ => {
+                    for lower in letter.to_uppercase().flat_map(char::to_lowercase) {
+                        folded.extend_from_slice(lower.encode_utf8(&mut [0; 4]).as_bytes());
+                    }
+                }
+            }
+        }
+        folded.extend_from_slice(chunk.invalid());
+    }
+    folded
+}
+
+/// Decodes JSON's `\uXXXX`, which many libraries write for every letter outside ASCII; `None` without any.
+fn unescape_json(mut bytes: &[u8]) -> Option<Vec<u8>> {
+    let unit = |bytes: &[u8]| {
+        let digits = str::from_utf8(bytes.strip_prefix(b"\\u")?.get(..4)?).ok()?;
+        u16::from_str_radix(digits, 16).ok()
+    };
+    memchr::memmem::find(bytes, b"\\u")?;
+    let mut plain = Vec::with_capacity(bytes.len());
+    while let Some((first, rest)) = bytes.split_first() {
+        let units: Vec<u16> = bytes.chunks(6).map_while(unit).collect();
+        if units.is_empty() {
+            plain.push(*first);
+            bytes = rest;
+        } else {
+            plain.extend_from_slice(String::from_utf16_lossy(&units).as_bytes());
+            bytes = &bytes[6 * units.len()..];
+        }
+    }
+    Some(plain)
 }
 
 impl Needle {
     /// `None` where every record will do.
     pub(crate) fn new(find: &Find) -> Option<Self> {
-        if !find.is_search() {
-            return None;
-        }
-        let is_lower = !find.text.bytes().any(|byte| byte.is_ascii_uppercase());
-        let ignores_case = is_lower && find.part != Part::KeyIs;
-        let finder = Finder::new(&bytes_of(&find.text)).into_owned();
-        Some(Self { part: find.part, finder, ignores_case })
+        let finder = |bytes: &[u8]| Finder::new(bytes).into_owned();
+        let ignores_case = !find.text.contains(char::is_uppercase);
+        find.is_search().then(|| Self {
+            part: find.part,
+            text: finder(find.text.as_bytes()),
+            bytes: hex_bytes(&find.text).map(|bytes| finder(&bytes)),
+            folded: ignores_case.then(|| finder(&fold_case(find.text.as_bytes()))),
+            is_ascii: find.text.is_ascii(),
+        })
     }
 
     pub(crate) fn is_in(&self, record: &Record<'_>) -> bool {
@@ -81,17 +129,30 @@ impl Needle {
         match self.part {
             Part::Any => key() || value() || headers(),
             Part::Key => key(),
-            Part::KeyIs => record.key == Some(self.finder.needle()),
+            Part::KeyIs => {
+                let mut keys = std::iter::once(&self.text).chain(&self.bytes);
+                keys.any(|key| record.key == Some(key.needle()))
+            }
             Part::Value => value(),
             Part::Headers => headers(),
         }
     }
 
     fn has(&self, bytes: &[u8]) -> bool {
-        if self.finder.find(bytes).is_some() {
+        self.has_text(bytes)
+            || self.bytes.as_ref().is_some_and(|finder| finder.find(bytes).is_some())
+            || !self.is_ascii && unescape_json(bytes).is_some_and(|plain| self.has_text(&plain))
+    }
+
+    fn has_text(&self, bytes: &[u8]) -> bool {
+        if self.text.find(bytes).is_some() {
             return true;
         }
-        self.ignores_case && self.finder.find(&bytes.to_ascii_lowercase()).is_some()
+        let Some(folded) = &self.folded else { return false };
+        // Folding letter by letter is several times slower, and binary data rarely needs it.
+        let is_simple = bytes.is_ascii() || self.is_ascii && str::from_utf8(bytes).is_err();
+        let bytes = if is_simple { bytes.to_ascii_lowercase() } else { fold_case(bytes) };
+        folded.find(&bytes).is_some()
     }
 }
 
@@ -135,6 +196,29 @@ mod tests {
             ("0x00fe", Part::Any, false),
         ] {
             assert_eq!(found(text, part), expected, "{text} in {part:?}");
+        }
+    }
+
+    #[test]
+    fn text_is_found_in_any_script_and_when_it_looks_like_hex() {
+        let avro = [b"\x00\xff\x0c", "Иванов".as_bytes()].concat();
+        for (text, stored, expected) in [
+            ("0x80070005", &br#"{"err":"0x80070005"}"#[..], true),
+            ("0x80070005", b"\x80\x07\x00\x05", true),
+            ("0x8007000e", b"0x8007000E", true),
+            ("0x61", b"A", false),
+            ("иванов", "Иванов".as_bytes(), true),
+            ("иванов", &avro, true),
+            ("Иванов", "иванов".as_bytes(), false),
+            ("οδος", "ΟΔΟΣ".as_bytes(), true),
+            ("straße", b"STRASSE", true),
+            ("istanbul", "İSTANBUL".as_bytes(), true),
+            ("müller", br#"{"name":"M\u00dcLLER\u"}"#, true),
+            ("🙂", br#""\ud83d\ude42""#, true),
+            ("müller", br#""M\u00f6ller""#, false),
+        ] {
+            let needle = Needle::new(&Find { text: text.to_owned(), part: Part::Any }).unwrap();
+            assert_eq!(needle.has(stored), expected, "{text}");
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::members::{self, Member};
 use crate::offsets::{offsets_at, topics_of};
 use crate::problem::{self, Problem};
 use crate::sample::{Group, Place, Sample};
+use crate::share_groups::{self, Details};
 use crate::standing;
 use crate::topics::Listing;
 use crate::why::{self, Known};
@@ -33,7 +34,7 @@ pub(crate) struct Named {
 
 /// Where most waits, and how much.
 fn worst<'a>(group: &'a Group, sample: &Sample) -> Option<(&'a Place, i64, i64)> {
-    let behind = |(place, at): &'a (Place, i64)| Some((place, *at, sample.end(place)? - at));
+    let behind = |(place, at): &'a (Place, i64)| Some((place, *at, sample.lag(group, place, *at)?));
     let all = group.commits.iter().filter_map(behind).filter(|(_, _, lag)| *lag > 0);
     all.max_by_key(|(_, _, lag)| *lag)
 }
@@ -48,7 +49,7 @@ pub(crate) async fn rows(
         let worst = worst(group, sample);
         let waits = match worst {
             Some((place, at, _)) => {
-                let leader = leader(sample, place);
+                let leader = sample.leader(place);
                 history::waits_at((&asking.itself, &asking.room), place, leader, at).await
             }
             None => Waits::Unknown,
@@ -66,11 +67,6 @@ pub(crate) async fn rows(
         })
     });
     join_all(made).await
-}
-
-fn leader(sample: &Sample, (topic, partition): &Place) -> i32 {
-    let topic = sample.topics.get(topic);
-    topic.and_then(|topic| topic.partition(*partition)).map_or(-1, |of| of.leader)
 }
 
 pub(crate) async fn list(asking: &Asking, wanted: Listing) -> Result<Value, Problem> {
@@ -92,18 +88,43 @@ pub(crate) async fn one(asking: &Asking, wanted: Named) -> Result<Value, Problem
     let sample = asking.sample().await?;
     let group = sample.group(name)?;
     let members = members::of(&asking.user, name, group, &sample).await;
-    let known = members.as_deref().unwrap_or_default();
-    let (standing, missing) = standing::of(asking, &sample, (name, group), known).await?;
+    let Details { places, lag, why } = match group.is_share() {
+        true => share_groups::details(asking, &sample, group, members.as_deref()).await,
+        false => details(asking, &sample, (name, group), members.as_deref()).await?,
+    };
+    let members = members.map(|all| all.iter().map(Member::json).collect::<Vec<_>>());
+    Ok(json!({
+        "name": name,
+        "kind": group.kind,
+        "protocol": group.protocol,
+        "state": group.state,
+        "lag": group.lag.map(|_| lag),
+        "coordinator": group.coordinator,
+        "members": members,
+        "places": places,
+        "why": why,
+        "at": sample.at,
+    }))
+}
+
+/// Of a group that commits offsets.
+async fn details(
+    asking: &Asking,
+    sample: &Sample,
+    (name, group): (&str, &Group),
+    members: Option<&[Member]>,
+) -> Result<Details, Problem> {
+    let known = members.unwrap_or_default();
+    let (standing, missing) = standing::of(asking, sample, (name, group), known).await?;
     let known = Known {
         now: sample.at,
         state: &group.state,
-        members: members.as_ref().map(Vec::len),
+        members: members.map(<[Member]>::len),
         standing: &standing,
         missing: &missing,
         has_gap: sample.has_gap_for(group),
     };
-    let why = if group.kind == "share" { Vec::new() } else { why::reasons(&known) };
-    let members = members.map(|all| all.iter().map(Member::json).collect::<Vec<_>>());
+    let why = why::reasons(&known);
     let places: Vec<Value> = standing
         .iter()
         .map(|of| {
@@ -120,18 +141,7 @@ pub(crate) async fn one(asking: &Asking, wanted: Named) -> Result<Value, Problem
         })
         .collect();
     let lag = standing.iter().filter_map(|of| Some((of.end - of.committed?).max(0))).sum::<i64>();
-    Ok(json!({
-        "name": name,
-        "kind": group.kind,
-        "protocol": group.protocol,
-        "state": group.state,
-        "lag": group.lag.map(|_| lag),
-        "coordinator": group.coordinator,
-        "members": members,
-        "places": places,
-        "why": why,
-        "at": sample.at,
-    }))
+    Ok(Details { places, lag, why })
 }
 
 /// The last hour, without anybody having watched it.

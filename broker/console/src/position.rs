@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 
 use crate::ask::User;
 use crate::asking::Asking;
-use crate::find::{Find, Part, bytes_of};
+use crate::find::{Find, Part, hex_bytes};
 use crate::offsets::{bounds, offsets_at};
 use crate::partitioner::partition_of;
 use crate::problem::Problem;
 use crate::sample::{Sample, Topic};
-use crate::span::{FOREVER, Span, SpanText};
+use crate::span::{Cursor, CursorText, FOREVER, Span};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -53,7 +53,9 @@ pub(crate) async fn find(asking: &Asking, wanted: Wanted) -> Result<Value, Probl
     let (_, topic) = sample.topic(&wanted.topic)?;
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     let is_key = wanted.find.part == Part::KeyIs && !wanted.find.text.is_empty();
-    let own = is_key.then(|| partition_of(&bytes_of(&wanted.find.text), count));
+    // `0x…` stands for two keys, the text and the bytes, which belong to different partitions.
+    let is_key = is_key && hex_bytes(&wanted.find.text).is_none();
+    let own = is_key.then(|| partition_of(wanted.find.text.as_bytes(), count));
     let own = own.filter(|_| !wanted.everywhere && wanted.partitions.is_empty());
     let partitions: Vec<i32> = match own {
         Some(own) => vec![own],
@@ -64,7 +66,7 @@ pub(crate) async fn find(asking: &Asking, wanted: Wanted) -> Result<Value, Probl
     };
     let bounds = bounds(&asking.user, &wanted.topic, topic, &partitions).await?;
     let begins = begins(&asking.user, &sample, &wanted, topic, &partitions).await?;
-    let spans: BTreeMap<i32, SpanText> = bounds
+    let spans: BTreeMap<i32, CursorText> = bounds
         .iter()
         .map(|(partition, (start, end))| {
             let at = match &wanted.from {
@@ -73,11 +75,12 @@ pub(crate) async fn find(asking: &Asking, wanted: Wanted) -> Result<Value, Probl
                 _ => begins.get(partition).copied().unwrap_or(*end).clamp(*start, *end),
             };
             let high = if matches!(wanted.from, Begin::Now) { FOREVER } else { *end };
-            (*partition, SpanText::from(Span { low: at, next: at, high }))
+            (*partition, Cursor::from(Span { low: at, next: at, high }).into())
         })
         .collect();
     let left: i64 = bounds.values().map(|(start, end)| end - start).sum();
-    Ok(json!({ "at": spans, "partition_of_key": own, "records": left }))
+    let offline: Vec<_> = partitions.iter().filter(|index| !bounds.contains_key(index)).collect();
+    Ok(json!({ "at": spans, "partition_of_key": own, "records": left, "offline": offline }))
 }
 
 async fn begins(

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::ask::text;
 use crate::asking::Asking;
-use crate::find::bytes_of;
+use crate::find::{decode_hex, hex_bytes};
 use crate::partitioner::partition_of;
 use crate::problem::{self, Problem};
 use crate::records::{self, Whole};
@@ -30,15 +30,54 @@ const LEADER_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug, Deserialize)]
 pub(crate) struct Wanted {
     topic: String,
-    /// By the key where it is `None`.
+    /// Where it is `None`: the partition of a record that is sent again, otherwise by the key.
     partition: Option<i32>,
-    /// Text, or `0x` and digits.
     key: Option<String>,
     value: Option<String>,
     #[serde(default)]
     headers: Vec<(String, Option<String>)>,
+    #[serde(default)]
+    formats: Formats,
     /// Partition and offset of a record of the topic that is sent again, instead of the fields above.
     again: Option<(i32, String)>,
+}
+
+/// How the typed key, value and header values become bytes.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Formats {
+    key: Format,
+    value: Format,
+    headers: Format,
+}
+
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Format {
+    Text,
+    Hex,
+    /// For requests that name no format: `0x` and digits are bytes, anything else is text.
+    #[default]
+    Auto,
+}
+
+impl Format {
+    fn decode(self, field: &str, typed: Option<String>) -> Result<Option<Bytes>, Problem> {
+        let Some(typed) = typed else { return Ok(None) };
+        let bytes = match self {
+            Self::Text => typed.into_bytes(),
+            Self::Auto => hex_bytes(&typed).unwrap_or_else(|| typed.into_bytes()),
+            Self::Hex => {
+                let words = typed.split_whitespace();
+                let digits: String = words.map(|of| of.strip_prefix("0x").unwrap_or(of)).collect();
+                decode_hex(&digits).ok_or_else(|| {
+                    let fix = "write two digits for each byte, such as 00 ff, or choose text";
+                    Problem::invalid(format!("the {field} is not hexadecimal: {fix}"))
+                })?
+            }
+        };
+        Ok(Some(bytes.into()))
+    }
 }
 
 /// Sends it, and says where it is.
@@ -47,27 +86,29 @@ pub(crate) async fn send(asking: &Asking, wanted: Wanted) -> Result<Value, Probl
     if name.is_empty() {
         return Err(Problem::invalid("name a topic"));
     }
-    let bytes = |text: String| Bytes::from(bytes_of(&text));
+    let formats = wanted.formats;
     let record = match &wanted.again {
         Some((partition, offset)) => {
             let offset = offset.parse().map_err(|_| Problem::invalid("that is no offset"))?;
             records::whole(asking, name, *partition, offset).await?
         }
         None => Whole {
-            key: wanted.key.map(bytes),
-            value: wanted.value.map(bytes),
+            key: formats.key.decode("key", wanted.key)?,
+            value: formats.value.decode("value", wanted.value)?,
             headers: wanted
                 .headers
                 .into_iter()
-                .map(|(name, value)| (name, value.map(bytes)))
-                .collect(),
+                .map(|(name, value)| Ok((name, formats.headers.decode("header value", value)?)))
+                .collect::<Result<_, Problem>>()?,
             share: None,
         },
     };
     let leaders = leaders(asking, name).await?;
     let count = i32::try_from(leaders.len()).unwrap_or(1);
     let now = asking.user.clock().now();
-    let partition = wanted.partition.unwrap_or_else(|| match &record.key {
+    // Clients hash keys differently. Only the original partition keeps a copy in order with its key.
+    let original = wanted.again.map(|(partition, _)| partition);
+    let partition = wanted.partition.or(original).unwrap_or_else(|| match &record.key {
         Some(key) => partition_of(key, count),
         None => i32::try_from(now.wall.get().rem_euclid(i64::from(count))).unwrap_or(0),
     });

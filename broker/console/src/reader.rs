@@ -1,11 +1,11 @@
 //! Reading spans of a topic's partitions, a little at a time.
 //!
-//! Owns: which span comes next, and one round of Fetch requests. Never: looks into a batch, or keeps
+//! Owns: the rounds of Fetch requests for a `merge`. Never: looks into a batch, or keeps
 //! anything between two requests of the page: how far it is stands in what the page sends back. Invariants: a
 //! request ends after a share of a second or some MB, so that a search can be stopped at any time; one user
 //! searches once at a time, and rests as long as a round took: clients go first.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,16 +15,16 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, TopicName};
 use ottla_platform::lane::Lane;
 use ottla_protocol::error_code::ErrorCode;
-use serde_json::Value;
 
 use crate::ask::{ONLOOKER, User, text};
 use crate::find::Find;
+use crate::merge::{Merge, Merged};
 use crate::offsets::offsets_at;
 use crate::problem::{self, Problem};
 use crate::room::Room;
 use crate::sample::Topic;
-use crate::sieve::{FETCH_VERSION, Sieve, has_records};
-use crate::span::{FOREVER, Span};
+use crate::sieve::{FETCH_VERSION, Sieve, Sifted, has_records, partitions_with_records};
+use crate::span::{Cursor, FOREVER, Span};
 
 /// What one request of the page may take.
 const TIME_MAX: Duration = Duration::from_millis(300);
@@ -34,8 +34,9 @@ const BYTES_MAX: usize = 16 * 1024 * 1024;
 const ROUND_BYTES: i32 = 1024 * 1024;
 const SEARCH_ROUND_BYTES: i32 = 8 * 1024 * 1024;
 const PARTITION_BYTES: i32 = 64 * 1024;
-/// The widest span that is read at once from its end on.
-const WIDTH_MAX: u16 = 5000;
+/// The narrowest window of offsets that is read for "newest first".
+const WINDOW_MIN: i64 = 4;
+const SEARCH_WINDOW_MIN: i64 = 250;
 
 const COMMITTED: i8 = 1;
 const UNCOMMITTED: i8 = 0;
@@ -55,62 +56,71 @@ pub(crate) struct Reading<'a> {
     pub(crate) wait_ms: i32,
 }
 
-/// What was read.
+/// What one request has read.
 #[derive(Debug, Default)]
-pub(crate) struct Read {
-    pub(crate) records: Vec<Value>,
+pub(crate) struct Cost {
     /// Records looked at, and their bytes.
     pub(crate) seen: u64,
     pub(crate) bytes: usize,
-    /// Nothing is left of what was asked for.
-    pub(crate) is_over: bool,
+}
+
+/// The state of one request.
+struct Progress {
+    merge: Merge,
+    cost: Cost,
+    /// Last stable offsets that reading has run into. Beyond them only `read_uncommitted` returns records.
+    stable: BTreeMap<i32, i64>,
 }
 
 /// What a Fetch gave of one partition.
 struct Piece {
-    partition: i32,
     span: Span,
     data: PartitionData,
     sieve: Arc<Sieve>,
+    /// Partitions that share the limits of the same response.
+    sharing: usize,
 }
 
 impl Reading<'_> {
-    /// Reads on, and moves the spans.
-    pub(crate) async fn go_on(&self, spans: &mut BTreeMap<i32, Span>) -> Result<Read, Problem> {
+    /// Reads on from the cursors.
+    pub(crate) async fn go_on(
+        &self,
+        cursors: BTreeMap<i32, Cursor>,
+    ) -> Result<(Merged, Cost), Problem> {
         let clock = self.user.clock();
-        let began = clock.now().mono;
-        let mut read = Read::default();
-        // Beyond the last stable offset only readers of uncommitted records see anything.
-        let mut open = BTreeSet::new();
-        loop {
-            self.turn(spans).await?;
-            let due: Vec<i32> =
-                spans.iter().filter(|(_, of)| of.next < of.high).map(|(index, _)| *index).collect();
-            if due.is_empty() {
-                read.is_over = true;
-                return Ok(read);
+        let partitions: Vec<i32> = cursors.keys().copied().collect();
+        let mut merge = Merge::new(cursors, self.backwards, self.limit);
+        if self.backwards {
+            let starts = offsets_at(self.user, self.name, self.topic, &partitions, -2).await?;
+            for (partition, start) in starts {
+                merge.set_log_start(partition, start);
             }
-            let round = clock.now().mono;
-            let wait_ms = if read.seen == 0 { self.wait_ms } else { 0 };
-            let pieces = self.fetch(spans, &due, &open, wait_ms).await?;
+        }
+        let began = clock.now().mono;
+        let mut progress = Progress { merge, cost: Cost::default(), stable: BTreeMap::new() };
+        let window_min = if self.find.is_search() { SEARCH_WINDOW_MIN } else { WINDOW_MIN };
+        let mut due = progress.merge.next_spans(window_min);
+        while !due.is_empty() {
+            let (round, stable_before) = (clock.now().mono, progress.stable.len());
+            let is_idle = progress.cost.seen == 0 && progress.stable.is_empty();
+            let wait_ms = if is_idle { self.wait_ms } else { 0 };
             let mut has_moved = false;
-            for piece in pieces {
-                let (partition, before) = (piece.partition, piece.span);
-                let after = self.take(piece, &mut read, &mut open).await?;
-                has_moved |= after != before;
-                spans.insert(partition, after);
+            for piece in self.fetch(&due, &progress.stable, wait_ms).await? {
+                has_moved |= self.take(piece, &mut progress).await?;
             }
             let now = clock.now().mono;
-            let is_enough = read.records.len() >= self.limit || read.bytes >= BYTES_MAX;
-            let follows = spans.values().any(|of| of.high == FOREVER);
-            if is_enough || now.since(began) >= TIME_MAX || follows && !has_moved && open.is_empty()
-            {
-                return Ok(read);
+            let is_spent = now.since(began) >= TIME_MAX || progress.cost.bytes >= BYTES_MAX;
+            // The next request would not know about an open transaction that this round has found.
+            let may_end = progress.stable.len() == stable_before;
+            if may_end && (is_spent || progress.merge.follows() && !has_moved) {
+                break;
             }
-            if self.find.is_search() {
+            due = progress.merge.next_spans(window_min);
+            if self.find.is_search() && !due.is_empty() {
                 clock.sleep_until(now.plus(now.since(round))).await;
             }
         }
+        Ok((progress.merge.finish(), progress.cost))
     }
 
     const fn round_bytes(&self) -> i32 {
@@ -132,52 +142,27 @@ impl Reading<'_> {
         self.room.lane(self.find.is_search())
     }
 
-    /// Goes on with the span below where one is read from the end.
-    async fn turn(&self, spans: &mut BTreeMap<i32, Span>) -> Result<(), Problem> {
-        if !self.backwards {
-            return Ok(());
-        }
-        let done: Vec<i32> =
-            spans.iter().filter(|(_, of)| of.next >= of.high).map(|(index, _)| *index).collect();
-        if done.is_empty() {
-            return Ok(());
-        }
-        let starts = offsets_at(self.user, self.name, self.topic, &done, -2).await?;
-        let share = self.limit / spans.len().max(1);
-        let width =
-            if self.find.is_search() { i64::from(WIDTH_MAX) } else { share.clamp(10, 1000) as i64 };
-        for index in done {
-            let Some(span) = spans.get_mut(&index) else { continue };
-            let start = starts.get(&index).copied().unwrap_or(span.low).min(span.low);
-            let low = (span.low - width).max(start);
-            *span = Span { low, next: low, high: span.low };
-        }
-        Ok(())
-    }
-
     async fn fetch(
         &self,
-        spans: &BTreeMap<i32, Span>,
-        due: &[i32],
-        open: &BTreeSet<i32>,
+        due: &[(i32, Span)],
+        stable: &BTreeMap<i32, i64>,
         wait_ms: i32,
     ) -> Result<Vec<Piece>, Problem> {
+        let spans: &BTreeMap<i32, Span> = &due.iter().copied().collect();
         let mut asked: BTreeMap<(i32, i8), Vec<FetchPartition>> = BTreeMap::new();
-        for index in due {
+        for (index, span) in due {
             let leader = self.topic.partition(*index).map_or(-1, |of| of.leader);
             if leader < 0 {
                 return Err(Problem::silent(format!("partition {index} has no leader now")));
             }
-            let isolation = if open.contains(index) { UNCOMMITTED } else { COMMITTED };
-            let Some(span) = spans.get(index) else { continue };
+            let is_open = stable.get(index).is_some_and(|stable| span.next >= *stable);
+            let isolation = if is_open { UNCOMMITTED } else { COMMITTED };
             let partition = FetchPartition::default()
                 .with_partition(*index)
                 .with_fetch_offset(span.next)
                 .with_partition_max_bytes(self.bytes_for(*index, *span, due.len()));
             asked.entry((leader, isolation)).or_default().push(partition);
         }
-        // Nobody waits at one door while there is something behind another.
-        let wait_ms = if open.is_empty() { wait_ms } else { 0 };
         let answers = asked.into_iter().map(|((leader, isolation), partitions)| async move {
             let sieve = self.sieve(spans, &partitions, isolation);
             let user = self.user.in_lane(self.lane(), self.find.is_search().then(|| sieve.clone()));
@@ -202,10 +187,10 @@ impl Reading<'_> {
         for (sieve, answer) in answers {
             let answer = answer?;
             problem::check(answer.error_code, None)?;
+            let sharing = partitions_with_records(&answer);
             for data in answer.responses.into_iter().flat_map(|topic| topic.partitions) {
-                let partition = data.partition_index;
-                let Some(span) = spans.get(&partition).copied() else { continue };
-                pieces.push(Piece { partition, span, data, sieve: Arc::clone(&sieve) });
+                let Some(span) = spans.get(&data.partition_index).copied() else { continue };
+                pieces.push(Piece { span, data, sieve: Arc::clone(&sieve), sharing });
             }
         }
         Ok(pieces)
@@ -213,47 +198,47 @@ impl Reading<'_> {
 
     fn sieve(&self, spans: &BTreeMap<i32, Span>, asked: &[FetchPartition], isolation: i8) -> Sieve {
         let spans = asked.iter().filter_map(|of| Some((of.partition, *spans.get(&of.partition)?)));
-        // All of a span at once; the page could send a wider one than it got.
-        let limit = if self.backwards { usize::from(WIDTH_MAX) } else { self.limit };
         let (find, is_open) = (self.find.clone(), isolation == UNCOMMITTED);
-        Sieve { find, limit, is_open, spans: spans.collect() }
+        Sieve {
+            find,
+            limit: self.limit,
+            backwards: self.backwards,
+            is_open,
+            spans: spans.collect(),
+        }
     }
 
-    /// Takes over what one partition gave; answers with how far its span is.
-    async fn take(
-        &self,
-        piece: Piece,
-        read: &mut Read,
-        open: &mut BTreeSet<i32>,
-    ) -> Result<Span, Problem> {
-        let (partition, mut span) = (piece.partition, piece.span);
-        if piece.data.error_code == ErrorCode::OffsetOutOfRange.code() {
+    /// Adds one partition's response to the merge; returns whether its cursor has moved.
+    async fn take(&self, piece: Piece, progress: &mut Progress) -> Result<bool, Problem> {
+        let (partition, span) = (piece.data.partition_index, piece.span);
+        let skip_to = |next| Sifted { next, ..Sifted::default() };
+        let found = if piece.data.error_code == ErrorCode::OffsetOutOfRange.code() {
             // Retention was faster.
             let start = offsets_at(self.user, self.name, self.topic, &[partition], -2).await?;
             let start = start.get(&partition).copied().unwrap_or(span.high);
-            span.next = if start > span.next { start } else { span.high };
-            return Ok(span);
-        }
-        problem::check(piece.data.error_code, None)?;
-        let high_watermark = piece.data.high_watermark;
-        let stable = piece.data.last_stable_offset;
-        if !has_records(&piece.data) {
-            if !piece.sieve.is_open && span.next >= stable && span.next < high_watermark {
-                open.insert(partition);
-            } else if span.next >= high_watermark && span.high != FOREVER {
-                span.next = span.high;
+            progress.merge.set_log_start(partition, start);
+            skip_to(if start > span.next { start.min(span.high) } else { span.high })
+        } else if has_records(&piece.data) {
+            let sifted = self.lane().work(move || piece.sieve.sifted(&piece.data, piece.sharing));
+            sifted.await.ok_or_else(|| Problem::silent("reading failed"))?.map_err(|error| {
+                Problem::silent(format!("partition {partition} is unreadable here: {error}"))
+            })?
+        } else {
+            problem::check(piece.data.error_code, None)?;
+            let (stable, end) = (piece.data.last_stable_offset, piece.data.high_watermark);
+            if !piece.sieve.is_open && (stable..end).contains(&span.next) {
+                progress.stable.insert(partition, stable);
             }
-            return Ok(span);
-        }
-        let sifted = self.lane().work(move || piece.sieve.sifted(&piece.data)).await;
-        let part = sifted.ok_or_else(|| Problem::silent("reading failed"))?.map_err(|error| {
-            Problem::silent(format!("partition {partition} is unreadable here: {error}"))
-        })?;
-        span.next = part.next;
-        read.seen += part.seen;
-        read.bytes += part.bytes;
-        read.records.extend(part.records);
-        Ok(span)
+            if span.next < end || span.high == FOREVER {
+                return Ok(false);
+            }
+            skip_to(span.high)
+        };
+        let has_moved = found.next != span.next;
+        progress.cost.seen += found.seen;
+        progress.cost.bytes += found.bytes;
+        progress.merge.add(partition, span, found);
+        Ok(has_moved)
     }
 }
 
@@ -366,8 +351,8 @@ mod tests {
             limit: 100,
             wait_ms: 0,
         };
-        let mut spans = BTreeMap::from([(0, Span { low: 0, next: 0, high: 1 << 30 })]);
-        let read = reading.go_on(&mut spans).await.unwrap();
+        let spans = BTreeMap::from([(0, Span { low: 0, next: 0, high: 1 << 30 }.into())]);
+        let (_, read) = reading.go_on(spans).await.unwrap();
         let (worked, rested) = *times.0.lock();
         (read.seen, worked, rested)
     }
@@ -406,8 +391,8 @@ mod tests {
         let (user, room, topic, name) = (&user, &room, &topic, "t");
         let reading =
             Reading { user, room, name, topic, find, backwards: false, limit: 9, wait_ms };
-        let mut spans = (0..3).map(|index| (index, Span { low: 0, next: 0, high: 9 })).collect();
-        assert!(reading.go_on(&mut spans).now_or_never().is_none());
+        let spans = (0..3).map(|index| (index, Span { low: 0, next: 0, high: 9 }.into())).collect();
+        assert!(reading.go_on(spans).now_or_never().is_none());
         (times.0.lock().0.as_millis() / 50) as u32
     }
 

@@ -17,9 +17,10 @@ use crate::asking::Asking;
 use crate::find::Find;
 use crate::problem::{self, Problem};
 use crate::reader::Reading;
+use crate::record_json;
 use crate::room::Share;
 use crate::sieve::BATCH_BYTES_MAX;
-use crate::span::{Span, SpanText};
+use crate::span::{Cursor, CursorText};
 
 /// The most that is shown for one question, and how long a follower waits.
 const LIMIT_MAX: usize = 500;
@@ -29,7 +30,7 @@ const WAIT_MAX_MS: i32 = 1500;
 pub(crate) struct Wanted {
     topic: String,
     /// As `position` gave it, or the answer before.
-    at: BTreeMap<i32, SpanText>,
+    at: BTreeMap<i32, CursorText>,
     #[serde(default)]
     backwards: bool,
     #[serde(default)]
@@ -44,6 +45,8 @@ pub(crate) struct Wanted {
 enum Which {
     Key,
     Value,
+    /// As JSON, like the `headers` of a saved record.
+    Headers,
 }
 
 #[derive(Debug, Deserialize)]
@@ -60,8 +63,8 @@ pub(crate) async fn read(asking: &Asking, wanted: Wanted) -> Result<Value, Probl
     let _turn = if wanted.find.is_search() { Some(asking.searches.take(user).await) } else { None };
     let sample = asking.sample().await?;
     let (_, topic) = sample.topic(&wanted.topic)?;
-    let spans = wanted.at.iter().map(|(partition, span)| Ok((*partition, Span::try_from(span)?)));
-    let mut spans = spans.collect::<Result<BTreeMap<_, _>, Problem>>()?;
+    let cursors = wanted.at.iter().map(|(index, text)| Ok((*index, Cursor::try_from(text)?)));
+    let cursors = cursors.collect::<Result<BTreeMap<_, _>, Problem>>()?;
     // Where enough of a browser's connections wait, the page rests by itself.
     let waits = || asking.crowd.enter(format!("{} follows", asking.browser));
     let place = (wanted.wait_ms > 0).then(waits).flatten();
@@ -75,16 +78,23 @@ pub(crate) async fn read(asking: &Asking, wanted: Wanted) -> Result<Value, Probl
         limit: wanted.limit.clamp(1, LIMIT_MAX),
         wait_ms: if place.is_some() { wanted.wait_ms.min(WAIT_MAX_MS) } else { 0 },
     };
-    let read = reading.go_on(&mut spans).await?;
-    asking.host.metrics().count_records(read.seen);
-    let at: BTreeMap<i32, SpanText> =
-        spans.into_iter().map(|(partition, span)| (partition, span.into())).collect();
+    let (merged, cost) = reading.go_on(cursors.clone()).await?;
+    asking.host.metrics().count_records(cost.seen);
+    // Records that were put back are looked at twice, so the page's progress is counted in offsets.
+    let moved = cursors.values().zip(merged.cursors.values()).map(|(before, after)| {
+        let [before, after] = [before, after].map(|of| of.span.progress(wanted.backwards));
+        after.saturating_sub(before)
+    });
+    let seen = moved.fold(0, i64::saturating_add);
+    let at: BTreeMap<i32, CursorText> =
+        merged.cursors.into_iter().map(|(partition, cursor)| (partition, cursor.into())).collect();
     Ok(json!({
-        "records": read.records,
+        "records": merged.records,
         "at": at,
-        "seen": read.seen,
-        "bytes": read.bytes,
-        "over": read.is_over,
+        "seen": seen,
+        "bytes": cost.bytes,
+        "over": merged.is_over,
+        "full": merged.is_full,
     }))
 }
 
@@ -105,26 +115,25 @@ impl Whole {
     }
 }
 
-/// Reads a record as it is stored.
-pub(crate) async fn whole(
+/// The batches from an offset on: about `bytes_max` of them, and at least one however large it is.
+pub(crate) async fn fetch_at(
     asking: &Asking,
-    name: &str,
-    partition: i32,
+    (name, partition): (&str, i32),
     offset: i64,
-) -> Result<Whole, Problem> {
+    bytes_max: i32,
+) -> Result<Bytes, Problem> {
     let sample = asking.sample().await?;
     let (_, topic) = sample.topic(name)?;
     let leader = topic.partition(partition).map_or(-1, |of| of.leader);
     let wanted = FetchPartition::default()
         .with_partition(partition)
         .with_fetch_offset(offset)
-        .with_partition_max_bytes(1);
+        .with_partition_max_bytes(bytes_max);
     let wanted =
         FetchTopic::default().with_topic(TopicName(text(name))).with_partitions(vec![wanted]);
-    // One batch comes, however large it is.
     let request = FetchRequest::default()
         .with_replica_id(ONLOOKER.into())
-        .with_max_bytes(1)
+        .with_max_bytes(bytes_max)
         .with_session_epoch(-1)
         .with_topics(vec![wanted]);
     let answer = asking.user.ask_node(leader, 12, &request).await?;
@@ -132,7 +141,17 @@ pub(crate) async fn whole(
     let data = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let data = data.ok_or_else(|| Problem::absent("there is no such partition"))?;
     problem::check(data.error_code, None)?;
-    let bytes = data.records.unwrap_or_default();
+    Ok(data.records.unwrap_or_default())
+}
+
+/// Reads a record as it is stored.
+pub(crate) async fn whole(
+    asking: &Asking,
+    name: &str,
+    partition: i32,
+    offset: i64,
+) -> Result<Whole, Problem> {
+    let bytes = fetch_at(asking, (name, partition), offset, 1).await?;
     let gone =
         || Problem::absent(format!("offset {offset} of partition {partition} has no record"));
     let find = move || {
@@ -156,13 +175,18 @@ pub(crate) async fn whole(
     found.await.flatten().ok_or_else(gone)?
 }
 
-/// All of a record's key or value.
+/// All of a record's key, value or headers.
 pub(crate) async fn bytes(asking: &Asking, wanted: Part) -> Result<Bytes, Problem> {
     let offset = wanted.offset.parse().map_err(|_| Problem::invalid("that is no offset"))?;
     let record = whole(asking, &wanted.topic, wanted.partition, offset).await?;
     let bytes = match wanted.part {
         Which::Key => record.key,
         Which::Value => record.value,
+        Which::Headers => {
+            let headers = record.headers.iter();
+            let headers = headers.map(|(name, value)| record_json::header(name, value.as_deref()));
+            Some(headers.collect::<Value>().to_string().into())
+        }
     };
     let bytes = bytes.unwrap_or_default();
     Ok(match record.share {

@@ -7,6 +7,7 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,8 +32,9 @@ use crate::live::{Live, StillKnown};
 use crate::manners::{Came, sender};
 use crate::problem::Problem;
 use crate::questions::{self, args};
-use crate::records;
 use crate::sessions::Sessions;
+use crate::sign_in_delay::{SignInDelay, shortened};
+use crate::{export, records};
 
 /// The folder of the page. What a proxy puts before it does not matter: every address in the page is
 /// relative.
@@ -64,6 +66,9 @@ pub struct Console {
     host: Arc<dyn Host>,
     sessions: Arc<Sessions>,
     shared: Arc<Shared>,
+    delay: SignInDelay,
+    /// See [`Self::allow_local_access`].
+    allows_local: AtomicBool,
 }
 
 #[derive(Deserialize)]
@@ -80,7 +85,20 @@ impl Console {
     #[must_use]
     pub fn new(host: Arc<dyn Host>) -> Self {
         let shared = Shared::new(Arc::clone(&host));
-        Self { host, sessions: Arc::new(Sessions::new()), shared }
+        let (delay, allows_local) = Default::default();
+        Self { host, sessions: Arc::new(Sessions::new()), shared, delay, allows_local }
+    }
+
+    /// Lets viewers on this machine in without a key, where there are no users. Only for development and
+    /// tests: a client that comes through a proxy on this machine can look exactly like a local one.
+    pub fn allow_local_access(&self) {
+        self.allows_local.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a viewer on this machine needs no key.
+    #[must_use]
+    pub fn allows_local_access(&self) -> bool {
+        self.allows_local.load(Ordering::Relaxed) && self.host.terms().url.is_none()
     }
 
     /// Whether a path is the console's.
@@ -189,8 +207,9 @@ impl Console {
         let asking = Asking::new(user, session, &self.shared);
         match name {
             "value" => return Ok(of_bytes(records::bytes(&asking, args(&body)?).await?)),
+            "export" => return Ok(of_export(export::lines(&asking, args(&body)?).await?)),
             "live" => {
-                let live = Live::new(asking, args(&body)?, self.is_known(&head.headers))?;
+                let live = Live::new(asking, args(&body)?, self.is_known(&head.headers, session))?;
                 return Ok(of_events(live));
             }
             _ => {}
@@ -241,16 +260,13 @@ impl Console {
     }
 
     /// Whether whoever asks is still let in while an answer goes on.
-    fn is_known(&self, headers: &HeaderMap) -> StillKnown {
+    fn is_known(&self, headers: &HeaderMap, session: Option<u64>) -> StillKnown {
         let (sessions, host) = (Arc::clone(&self.sessions), Arc::clone(&self.host));
         let cookies = cookies(headers).to_owned();
-        let is_signed_in = move || sessions.of(&cookies, host.clock().now().mono).is_some();
-        if is_signed_in() {
-            return Box::new(is_signed_in);
+        match session {
+            Some(_) => Box::new(move || sessions.of(&cookies, host.clock().now().mono).is_some()),
+            None => Box::new(move || host.entry() == Entry::Open),
         }
-        // Nobody signed in, and where there are no users nobody has to.
-        let is_open = self.host.entry() == Entry::Open;
-        Box::new(move || is_open)
     }
 
     /// Who asks, and the number of the session where there is one.
@@ -264,9 +280,7 @@ impl Console {
         if let Some((caller, session)) = self.sessions.of(cookies(headers), now) {
             return Ok((caller, Some(session)));
         }
-        // Where people come through a proxy, somebody from elsewhere may look like one at this machine.
-        let is_at_hand = came.is_local() && self.host.terms().url.is_none();
-        if self.host.entry() == Entry::Open && is_at_hand {
+        if self.host.entry() == Entry::Open && came.is_local() && self.allows_local_access() {
             return Ok((self.host.guest(reached.peer), None));
         }
         Err(Problem::new(StatusCode::UNAUTHORIZED, "SIGN_IN", "sign in first"))
@@ -307,10 +321,14 @@ impl Console {
         let refuse = |sentence: String| Problem::new(StatusCode::FORBIDDEN, "REFUSED", sentence);
         let caller = match (self.host.entry(), proof.key) {
             (Entry::Open, Some(key)) => {
+                let attempt = self.delay.wait(self.host.clock(), reached.peer.ip(), "").await;
                 if !self.sessions.redeem(&key) {
+                    let address = reached.peer.ip();
+                    tracing::warn!(%address, "console sign-in failed: the key is wrong or was used");
                     let sentence = "this link was used already: the broker's log has the next one";
                     return Err(refuse(sentence.to_owned()));
                 }
+                self.delay.succeeded(attempt);
                 if let Some(next) = self.sessions.key() {
                     tracing::warn!("the console's next link ends with /console/#/?key={next}");
                 }
@@ -323,8 +341,7 @@ impl Console {
                 if !came.is_private(self.host.terms().url.as_deref()) {
                     return Err(in_clear());
                 }
-                let signing = self.host.sign_in(reached.peer, proof.name, proof.secret);
-                signing.await.map_err(refuse)?
+                self.authenticate(reached.peer, proof.name, proof.secret).await.map_err(refuse)?
             }
         };
         let now = self.host.clock().now().mono;
@@ -340,6 +357,26 @@ impl Console {
             answer.headers_mut().insert(SET_COOKIE, cookie);
         }
         Ok(answer)
+    }
+
+    /// Checks a password or a token after the delay that earlier failures have earned.
+    async fn authenticate(
+        &self,
+        peer: SocketAddr,
+        name: String,
+        secret: String,
+    ) -> Result<Arc<dyn Caller>, String> {
+        let (address, user) = (peer.ip(), shortened(&name));
+        let attempt = self.delay.wait(self.host.clock(), address, &name).await;
+        let check = self.host.sign_in(peer, name, secret);
+        // A task of its own logs the failure even if the client disconnects before the response.
+        let check = tokio::spawn(async move {
+            let log = |reason: &String| tracing::warn!(%address, ?user, %reason, "console sign-in failed");
+            check.await.inspect_err(log)
+        });
+        let caller = check.await.map_err(|error| error.to_string())??;
+        self.delay.succeeded(attempt);
+        Ok(caller)
     }
 }
 
@@ -426,6 +463,13 @@ fn of_bytes(bytes: Bytes) -> Answer {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     headers.insert(CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    answer
+}
+
+fn of_export(exported: export::Exported) -> Answer {
+    let mut answer = of_bytes(exported.lines);
+    let name = HeaderName::from_static("ottla-offsets-done");
+    answer.headers_mut().insert(name, exported.offsets_done.into());
     answer
 }
 

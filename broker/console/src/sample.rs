@@ -3,6 +3,7 @@
 //! Owns: [`Sample`], the requests that it is made of, and what is left of it for whoever may not see
 //! everything. Never: decides when one is taken (`sampler`).
 
+mod share_offsets;
 mod succession;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,7 @@ use kafka_protocol::messages::{
 };
 use ottla_security::acl::{CLUSTER_NAME, ResourceKind};
 
+use self::share_offsets::SharePartition;
 use crate::ask::{User, text};
 use crate::problem::{self, Problem};
 use crate::told::Told;
@@ -101,11 +103,20 @@ pub(crate) struct Group {
     /// `consumer`, `connect` and others.
     pub(crate) protocol: String,
     pub(crate) coordinator: i32,
+    /// Committed offsets; of a share group, its start offsets.
     pub(crate) commits: Vec<(Place, i64)>,
+    /// Of a share group: more about the partitions in `commits`.
+    pub(crate) shares: BTreeMap<Place, SharePartition>,
     /// `None` where the group keeps no offsets that could be compared.
     pub(crate) lag: Option<i64>,
     /// Its coordinator did not say where it stands: `commits` are those of an earlier look, or none.
     pub(crate) is_unanswered: bool,
+}
+
+impl Group {
+    pub(crate) fn is_share(&self) -> bool {
+        self.kind == "share"
+    }
 }
 
 impl Topic {
@@ -147,6 +158,19 @@ impl Topic {
 impl Sample {
     pub(crate) fn end(&self, (topic, partition): &Place) -> Option<i64> {
         self.topics.get(topic)?.partition(*partition)?.end
+    }
+
+    /// -1 where nobody leads.
+    pub(crate) fn leader(&self, (topic, partition): &Place) -> i32 {
+        let topic = self.topics.get(topic);
+        topic.and_then(|topic| topic.partition(*partition)).map_or(-1, |of| of.leader)
+    }
+
+    /// A group's lag in a partition where its offset is `at`. A share group may have finished records beyond
+    /// its start offset, so the coordinator's figure counts.
+    pub(crate) fn lag(&self, group: &Group, place: &Place, at: i64) -> Option<i64> {
+        let reported = group.shares.get(place).and_then(|share| share.lag);
+        Some(reported.unwrap_or((self.end(place)? - at).max(0)))
     }
 
     /// The topic, or the sentence that it is not there.
@@ -217,7 +241,7 @@ impl Sample {
             .iter()
             .filter(|(_, group)| group.lag.is_some())
             .map(|(name, group)| {
-                let behind = |(place, at): &(Place, i64)| Some((self.end(place)? - at).max(0));
+                let behind = |(place, at): &(Place, i64)| self.lag(group, place, *at);
                 (Arc::clone(name), group.commits.iter().filter_map(behind).sum())
             })
             .collect();
@@ -377,22 +401,21 @@ async fn groups_of(user: &User, sample: &Sample, node: i32) -> Option<BTreeMap<A
     let answer = answer.ok().filter(|answer| answer.error_code == 0)?;
     let mut groups: BTreeMap<Arc<str>, Group> = BTreeMap::new();
     for group in answer.groups {
-        let kind = group.group_type.to_lowercase();
         let listed = Group {
-            // A share group has no place of its own in a partition, and is not asked for any.
-            is_unanswered: kind != "share",
-            kind,
+            is_unanswered: true,
+            kind: group.group_type.to_lowercase(),
             state: group.group_state.to_string(),
             protocol: group.protocol_type.to_string(),
             coordinator: node,
             commits: Vec::new(),
+            shares: BTreeMap::new(),
             lag: None,
         };
         groups.insert(Arc::from(&**group.group_id), listed);
     }
     let asked: Vec<OffsetFetchRequestGroup> = groups
         .iter()
-        .filter(|(_, group)| group.is_unanswered)
+        .filter(|(_, group)| !group.is_share())
         .map(|(name, _)| {
             let group = OffsetFetchRequestGroup::default().with_group_id(text(name).into());
             group.with_topics(None)
@@ -414,6 +437,7 @@ async fn groups_of(user: &User, sample: &Sample, node: i32) -> Option<BTreeMap<A
             }
         }
     }
+    share_offsets::add(user, node, &mut groups).await;
     Some(groups)
 }
 
@@ -439,6 +463,7 @@ mod tests {
             protocol: String::new(),
             coordinator: 1,
             commits: vec![((Arc::clone(&place), 0), offset), ((Arc::from("gone"), 3), 5)],
+            shares: BTreeMap::new(),
             lag,
             is_unanswered: false,
         };

@@ -1,7 +1,8 @@
 //! Who is signed in.
 //!
 //! Owns: random ids of sessions, the name of their cookie, and their end. Never: a password. Invariants: they
-//! live in the memory of one broker; one ends when nobody uses it, and when its proof does.
+//! live in the memory of one broker; one ends when nobody uses it, at its maximum age, and when its proof
+//! does; signing in again and again ends only that user's own sessions.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -17,8 +18,11 @@ use crate::host::Caller;
 
 /// How long nobody may use a session.
 const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
-/// Further ones push out whoever was idle for longest.
+/// An open page uses its session all the time, so idleness alone would never end it.
+const AGE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
+/// Of all users, and of one; a team may share an account.
 const SESSIONS_MAX: usize = 1000;
+const USER_SESSIONS_MAX: usize = 100;
 
 #[derive(Debug)]
 pub(crate) struct Sessions {
@@ -35,7 +39,33 @@ struct Session {
     /// Tells it from others without its id, which opens it.
     number: u64,
     caller: Arc<dyn Caller>,
+    user: String,
+    begun: MonoTime,
     used: MonoTime,
+}
+
+impl Session {
+    fn is_expired(&self, now: MonoTime) -> bool {
+        now.since(self.used) >= IDLE_MAX || now.since(self.begun) >= AGE_MAX
+    }
+}
+
+/// The session that has to end before `user` gets another: the longest idle one of that user if the user is
+/// at the limit, and of the user with the most sessions if the broker is.
+fn to_evict(open: &BTreeMap<String, Session>, user: &str) -> Option<String> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for session in open.values() {
+        *counts.entry(&session.user).or_default() += 1;
+    }
+    let loser = if counts.get(user).is_some_and(|count| *count >= USER_SESSIONS_MAX) {
+        user
+    } else if open.len() >= SESSIONS_MAX {
+        counts.into_iter().max_by_key(|(name, count)| (*count, *name == user))?.0
+    } else {
+        return None;
+    };
+    let sessions = open.iter().filter(|(_, session)| session.user == loser);
+    sessions.min_by_key(|(_, session)| session.used).map(|(id, _)| id.clone())
 }
 
 /// Printable, and nobody's guess.
@@ -76,14 +106,13 @@ impl Sessions {
     pub(crate) fn begin(&self, caller: Arc<dyn Caller>, now: MonoTime) -> Option<(String, String)> {
         let id = secret()?;
         let mut open = self.open.lock();
-        open.retain(|_, session| now.since(session.used) < IDLE_MAX);
-        if open.len() >= SESSIONS_MAX {
-            let oldest = open.iter().min_by_key(|(_, session)| session.used);
-            let oldest = oldest.map(|(id, _)| id.clone());
-            oldest.and_then(|id| open.remove(&id));
+        open.retain(|_, session| !session.is_expired(now));
+        let user = caller.principal().to_string();
+        if let Some(evicted) = to_evict(&open, &user) {
+            open.remove(&evicted);
         }
         let number = self.begun.fetch_add(1, Ordering::Relaxed);
-        open.insert(id.clone(), Session { number, caller, used: now });
+        open.insert(id.clone(), Session { number, caller, user, begun: now, used: now });
         Some((self.cookie.clone(), id))
     }
 
@@ -92,7 +121,7 @@ impl Sessions {
         let id = self.id_in(cookies)?;
         let mut open = self.open.lock();
         let session = open.get_mut(id)?;
-        if now.since(session.used) >= IDLE_MAX || !session.caller.is_known() {
+        if session.is_expired(now) || !session.caller.is_known() {
             open.remove(id);
             return None;
         }
@@ -128,11 +157,11 @@ mod tests {
     use std::sync::atomic::AtomicBool;
 
     #[derive(Debug)]
-    struct Ann(AtomicBool);
+    struct Ann(AtomicBool, String);
 
     impl Caller for Ann {
         fn principal(&self) -> Principal {
-            Principal::user("ann")
+            Principal::user(&self.1)
         }
 
         fn address(&self) -> std::net::IpAddr {
@@ -159,7 +188,7 @@ mod tests {
     #[test]
     fn a_session_ends_when_idle_when_told_and_with_its_proof() {
         let sessions = Sessions::new();
-        let ann = Arc::new(Ann(AtomicBool::new(true)));
+        let ann = Arc::new(Ann(AtomicBool::new(true), "ann".to_owned()));
         let begin = || {
             let (name, id) = sessions.begin(ann.clone(), at(0)).unwrap();
             format!("other=1; {name}={id}")
@@ -176,6 +205,34 @@ mod tests {
         ann.0.store(false, Ordering::Relaxed);
         assert!(sessions.of(&cookies, at(0)).is_none());
         assert!(sessions.of("ottla=", at(0)).is_none() && sessions.of("", at(0)).is_none());
+    }
+
+    fn sign_in(sessions: &Sessions, user: &str, now: MonoTime) -> String {
+        let caller = Arc::new(Ann(AtomicBool::new(true), user.to_owned()));
+        let (name, id) = sessions.begin(caller, now).unwrap();
+        format!("{name}={id}")
+    }
+
+    #[test]
+    fn a_session_in_constant_use_ends_at_its_maximum_age() {
+        let sessions = Sessions::new();
+        let cookies = sign_in(&sessions, "ann", at(0));
+        let ended = (0..24 * 60).find(|minute| sessions.of(&cookies, at(*minute)).is_none());
+        assert_eq!(ended, Some(12 * 60));
+    }
+
+    #[test]
+    fn signing_in_many_times_does_not_end_the_sessions_of_others() {
+        for accounts in [1, 11] {
+            let sessions = Sessions::new();
+            let cookies = sign_in(&sessions, "ann", at(0));
+            for index in 0..=SESSIONS_MAX {
+                sign_in(&sessions, &format!("eve-{}", index % accounts), at(1));
+            }
+            assert!(sessions.of(&cookies, at(1)).is_some(), "{accounts} accounts");
+            let most = SESSIONS_MAX.min(1 + accounts * USER_SESSIONS_MAX);
+            assert_eq!(sessions.open.lock().len(), most);
+        }
     }
 
     #[test]

@@ -4,16 +4,23 @@
 //! that could not hold it. Pure. Never: reads a log.
 
 use ottla_protocol::records::{Batch, Record, TimestampType};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// Of a key or a value; the rest is sent on request.
 const PREVIEW_MAX: usize = 2048;
-/// Of a header's value, and how many of them.
+/// Of a header's name and value, and how many of them; the rest is sent on request.
 const HEADER_MAX: usize = 512;
 const HEADERS_MAX: usize = 50;
+/// The start of the year 9999, in milliseconds.
+const DATE_MAX: i64 = 253_370_764_800_000;
+
+/// Whether a timestamp can be milliseconds since 1970. Producers also send -1, microseconds and nanoseconds.
+pub(crate) const fn is_date(time: i64) -> bool {
+    0 <= time && time < DATE_MAX
+}
 
 /// Bytes, as text or as hexadecimal digits.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Shown {
     #[serde(skip_serializing_if = "Option::is_none")]
     text: Option<String>,
@@ -21,12 +28,12 @@ pub(crate) struct Shown {
     hex: Option<String>,
     /// Of all of it.
     bytes: usize,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     cut: bool,
 }
 
 /// How a record's transaction ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Ended {
     Committed,
@@ -34,21 +41,39 @@ pub(crate) enum Ended {
     Open,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ShownRecord {
     pub(crate) partition: i32,
     /// As text: above 2^53 JavaScript has no integers.
-    pub(crate) offset: String,
+    #[serde(with = "as_text")]
+    pub(crate) offset: i64,
     pub(crate) time: i64,
+    /// The exact digits of a timestamp that is no date.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) raw_time: Option<String>,
     /// Whether the broker set it.
     pub(crate) appended: bool,
     pub(crate) key: Option<Shown>,
     pub(crate) value: Option<Shown>,
     pub(crate) headers: Vec<(String, Option<Shown>)>,
     pub(crate) headers_left_out: usize,
-    pub(crate) codec: &'static str,
+    /// A header is left out or shortened.
+    pub(crate) headers_cut: bool,
+    pub(crate) codec: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) transaction: Option<Ended>,
+}
+
+mod as_text {
+    use serde::{Deserialize as _, Deserializer, Serializer, de};
+
+    pub(super) fn serialize<S: Serializer>(number: &i64, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(number)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
+        String::deserialize(from)?.parse().map_err(de::Error::custom)
+    }
 }
 
 impl Shown {
@@ -88,7 +113,7 @@ impl ShownRecord {
             text.map_or(0, String::len) + 32
         };
         let headers = self.headers.iter().map(|(name, value)| name.len() + of(value));
-        of(&self.key) + of(&self.value) + headers.sum::<usize>() + 128
+        of(&self.key) + of(&self.value) + headers.sum::<usize>() + 160
     }
 
     pub(crate) fn of(
@@ -100,23 +125,29 @@ impl ShownRecord {
         let header = batch.header();
         let shown = |bytes: &[u8]| Shown::of(bytes, PREVIEW_MAX);
         let headers = record.headers().map_while(Result::ok).take(HEADERS_MAX);
+        let mut is_cut = false;
         let headers: Vec<_> = headers
             .map(|(name, value)| {
                 let value = value.map(|value| Shown::of(value, HEADER_MAX));
+                is_cut |= name.len() > HEADER_MAX || value.as_ref().is_some_and(|value| value.cut);
+                let name = name.get(..HEADER_MAX).unwrap_or(name);
                 (String::from_utf8_lossy(name).into_owned(), value)
             })
             .collect();
         let all = usize::try_from(record.headers_count()).unwrap_or_default();
+        let time = record.timestamp.get();
         Self {
             partition,
-            offset: record.offset.get().to_string(),
-            time: record.timestamp.get(),
+            offset: record.offset.get(),
+            time,
+            raw_time: (!is_date(time)).then(|| time.to_string()),
             appended: header.attributes.timestamp_type() == TimestampType::LogAppendTime,
             key: record.key.map(shown),
             value: record.value.map(shown),
             headers_left_out: all.saturating_sub(headers.len()),
+            headers_cut: is_cut || all > headers.len(),
             headers,
-            codec: header.attributes.codec().map_or("unknown", |codec| codec.name()),
+            codec: header.attributes.codec().map_or("unknown", |codec| codec.name()).to_owned(),
             transaction,
         }
     }

@@ -1,6 +1,6 @@
 //! How far reading is, as it travels to the page and back.
 //!
-//! Owns: [`Span`] and its text. Pure. Never: reads.
+//! Owns: [`Span`], [`Cursor`] and their text. Pure. Never: reads.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,27 +18,68 @@ pub(crate) struct Span {
     pub(crate) high: i64,
 }
 
-/// Offsets travel as text.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-#[serde(transparent)]
-pub(crate) struct SpanText([String; 3]);
+impl Span {
+    pub(crate) const fn empty_at(offset: i64) -> Self {
+        Self { low: offset, next: offset, high: offset }
+    }
 
-impl From<Span> for SpanText {
-    fn from(of: Span) -> Self {
-        Self([of.low, of.next, of.high].map(|offset| offset.to_string()))
+    /// Grows by one for each offset that is read.
+    pub(crate) const fn progress(self, backwards: bool) -> i64 {
+        if backwards { (self.next - self.high).saturating_sub(self.low) } else { self.next }
     }
 }
 
-impl TryFrom<&SpanText> for Span {
+/// How far one partition of a list is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Cursor {
+    pub(crate) span: Span,
+    /// The position in the list that the partition has reached: a timestamp, negated for "newest first".
+    pub(crate) rank: i64,
+    /// The next record is a match that was left for a later response.
+    pub(crate) is_at_match: bool,
+}
+
+impl Cursor {
+    /// The rank before the first fetch.
+    pub(crate) const UNREAD: i64 = i64::MIN;
+}
+
+impl From<Span> for Cursor {
+    fn from(span: Span) -> Self {
+        Self { span, rank: Self::UNREAD, is_at_match: false }
+    }
+}
+
+/// A cursor as strings, because JavaScript's numbers cannot hold every offset: `low`, `next` and `high`,
+/// then the rank once there is one, then `match` if the cursor is at one.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(transparent)]
+pub(crate) struct CursorText(Vec<String>);
+
+impl From<Cursor> for CursorText {
+    fn from(Cursor { span, rank, is_at_match }: Cursor) -> Self {
+        let mut texts = Vec::from([span.low, span.next, span.high].map(|at| at.to_string()));
+        if rank != Cursor::UNREAD {
+            texts.push(rank.to_string());
+            texts.extend(is_at_match.then(|| "match".to_owned()));
+        }
+        Self(texts)
+    }
+}
+
+impl TryFrom<&CursorText> for Cursor {
     type Error = Problem;
 
-    fn try_from(of: &SpanText) -> Result<Self, Problem> {
-        let read = |text: &String| {
-            let offset = text.parse::<i64>().ok().filter(|offset| *offset >= 0);
-            offset.ok_or_else(|| Problem::invalid(format!("{text} is no offset")))
+    fn try_from(CursorText(texts): &CursorText) -> Result<Self, Problem> {
+        let number = |index: usize| texts.get(index)?.parse::<i64>().ok();
+        let read = || {
+            let (low, next, high) = (number(0)?, number(1)?, number(2)?);
+            let rank = if texts.len() > 3 { number(3)? } else { Self::UNREAD };
+            let span = Span { low, next: next.min(high), high };
+            let is_valid = (0..=span.next).contains(&low);
+            is_valid.then_some(Self { span, rank, is_at_match: texts.len() > 4 })
         };
-        let [low, next, high] = &of.0;
-        Ok(Self { low: read(low)?, next: read(next)?, high: read(high)? })
+        read().ok_or_else(|| Problem::invalid(format!("{texts:?} is no range of offsets")))
     }
 }
 
@@ -49,11 +90,15 @@ mod tests {
     #[test]
     fn offsets_travel_as_text() {
         let span = Span { low: 1, next: i64::MAX - 1, high: FOREVER };
-        let text = serde_json::to_string(&SpanText::from(span)).unwrap();
-        assert_eq!(text, r#"["1","9223372036854775806","9223372036854775807"]"#);
-        let back: SpanText = serde_json::from_str(&text).unwrap();
-        assert_eq!(Span::try_from(&back), Ok(span));
-        let wrong: SpanText = serde_json::from_str(r#"["1","x","-3"]"#).unwrap();
-        assert!(Span::try_from(&wrong).is_err());
+        let text = |cursor| serde_json::to_string(&CursorText::from(cursor)).unwrap();
+        let read =
+            |text: &str| Cursor::try_from(&serde_json::from_str::<CursorText>(text).unwrap());
+        assert_eq!(text(span.into()), r#"["1","9223372036854775806","9223372036854775807"]"#);
+        for cursor in [span.into(), Cursor { span, rank: -7, is_at_match: true }] {
+            assert_eq!(read(&text(cursor)), Ok(cursor));
+        }
+        for wrong in [r#"["1","x","3"]"#, r#"["-1","2","3"]"#, r#"["5","2","3"]"#, r#"["1"]"#] {
+            assert!(read(wrong).is_err(), "{wrong}");
+        }
     }
 }

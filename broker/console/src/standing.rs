@@ -74,8 +74,7 @@ pub(crate) async fn of(
 ) -> Result<(Vec<Standing>, Vec<Missing>), Problem> {
     let mut places: BTreeMap<&Place, Option<i64>> =
         group.commits.iter().map(|(place, at)| (place, Some(*at))).collect();
-    // Members of a share group have no place of their own in a partition.
-    let given = members.iter().filter(|_| group.kind != "share").flat_map(|of| &of.places);
+    let given = members.iter().flat_map(|of| &of.places);
     given.for_each(|place| {
         places.entry(place).or_default();
     });

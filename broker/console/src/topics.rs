@@ -177,7 +177,7 @@ pub(crate) async fn one(asking: &Asking, wanted: Named) -> Result<Value, Problem
     let readers = sample.groups.iter().filter_map(|(group, of)| {
         let mut here = of.commits.iter().filter(|((topic, _), _)| topic == name).peekable();
         here.peek()?;
-        let behind = here.filter_map(|(place, at)| Some((sample.end(place)? - at).max(0)));
+        let behind = here.filter_map(|(place, at)| sample.lag(of, place, *at));
         Some(json!({ "name": **group, "state": of.state, "kind": of.kind, "lag": behind.sum::<i64>() }))
     });
     let mut shown = row(name, topic, &sample);

@@ -34,6 +34,8 @@ pub(crate) enum Cause {
     UpToDate,
     Unanswered,
     NobodyThere,
+    /// Of a share group.
+    NoWorkers,
     Rebalancing,
     Missing,
     Failing,

@@ -52,7 +52,8 @@ impl ApiHandler for DescribeShareGroupOffsets {
         ctx: &RequestContext,
         request: DescribeShareGroupOffsetsRequest,
     ) -> Reply<DescribeShareGroupOffsetsResponse> {
-        if ctx.broker.is_some() {
+        // A coordinator names partitions; the console of a broker asks for whole groups, as clients do.
+        if ctx.broker.is_some() && request.0.groups.iter().all(|group| group.topics.is_some()) {
             return Reply::message(work_here(ctx, request));
         }
         let ctx = ctx.clone();

@@ -59,7 +59,10 @@ struct Envelope {
     #[serde(default)]
     is_for_broker: bool,
     /// Of the console's search: what is wanted of the records.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ///
+    /// The name changes whenever matching or its result does. A broker of another release then ignores the
+    /// field and returns whole batches, which the console's broker searches itself.
+    #[serde(default, rename = "search_v2", skip_serializing_if = "Option::is_none")]
     sieve: Option<Sieve>,
 }
 

@@ -364,6 +364,7 @@ async fn serve(
         }
     };
     drop(starting);
+    broker.allow_local_console_access();
     let _unheard = ready.send(Ok(Started::of(&broker)));
     loop {
         tokio::select! {

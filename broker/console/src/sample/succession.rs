@@ -51,9 +51,14 @@ impl Sample {
         for (name, old) in &before.groups {
             let listed = self.groups.get(name);
             if listed.map_or_else(|| self.is_unlisted(name, old), |group| group.is_unanswered) {
-                let (commits, lag) = (old.commits.clone(), old.lag);
-                let kept =
-                    Group { commits, lag, is_unanswered: true, ..listed.unwrap_or(old).clone() };
+                let (commits, shares, lag) = (old.commits.clone(), old.shares.clone(), old.lag);
+                let kept = Group {
+                    commits,
+                    shares,
+                    lag,
+                    is_unanswered: true,
+                    ..listed.unwrap_or(old).clone()
+                };
                 self.groups.insert(Arc::clone(name), kept);
                 has_kept = true;
             }

@@ -1,0 +1,170 @@
+//! Slows down password guessing.
+//!
+//! Owns: the count of failed sign-ins by client address and by user name, and the delay that follows from
+//! it. Never: refuses an attempt. Behind a proxy all clients share an address, and anyone can type any name,
+//! so a lockout would let a stranger keep a user out. Attempts wait in order of arrival instead: the HTTP
+//! port has a few dozen connections, so the right password is checked within a minute during any attack.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::time::Duration;
+
+use ottla_platform::clock::Clock;
+use ottla_protocol::model::MonoTime;
+use parking_lot::Mutex;
+
+use crate::turns::Turns;
+
+/// Typing mistakes cost nothing.
+const FREE_FAILURES: u32 = 5;
+/// The time between two attempts doubles from the first value to the second.
+const DELAY_MIN: Duration = Duration::from_millis(125);
+const DELAY_MAX: Duration = Duration::from_secs(1);
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(15 * 60);
+const SOURCES_MAX: usize = 10_000;
+/// Of a name that is counted or logged.
+const NAME_CHARS_MAX: usize = 200;
+
+/// What failures are counted by.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Source {
+    Address(IpAddr),
+    Name(String),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct SignInDelay {
+    /// The number of failures, and the time of the last one.
+    failures: Mutex<BTreeMap<Source, (u32, MonoTime)>>,
+    queues: Turns<Source>,
+}
+
+/// An attempt that has waited. It counts as failed until [`SignInDelay::succeeded`] is called, so parallel
+/// and abandoned attempts count too.
+#[derive(Debug)]
+pub(crate) struct Attempt(Vec<Source>);
+
+pub(crate) fn shortened(name: &str) -> String {
+    name.chars().take(NAME_CHARS_MAX).collect()
+}
+
+/// One host usually has a whole /64 of IPv6 addresses.
+fn network_of(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address @ IpAddr::V4(_) => address,
+    }
+}
+
+fn delay_after(failures: u32) -> Duration {
+    let doublings = failures.checked_sub(FREE_FAILURES);
+    doublings.map_or(Duration::ZERO, |count| DELAY_MAX.min(DELAY_MIN * (1 << count.min(16))))
+}
+
+impl SignInDelay {
+    /// Waits until this attempt may be checked. Tokens and keys have an empty name.
+    pub(crate) async fn wait(&self, clock: &Clock, address: IpAddr, name: &str) -> Attempt {
+        let mut sources = vec![Source::Address(network_of(address))];
+        sources.extend((!name.is_empty()).then(|| Source::Name(shortened(name))));
+        // Always the address first, so that two attempts never wait for each other.
+        let mut turns = Vec::new();
+        for source in &sources {
+            turns.push(self.queues.take(source.clone()).await);
+        }
+        if let Some(earliest) = self.earliest(&sources).filter(|at| *at > clock.now().mono) {
+            clock.sleep_until(earliest).await;
+        }
+        self.count_failure(&sources, clock.now().mono);
+        Attempt(sources)
+    }
+
+    fn earliest(&self, sources: &[Source]) -> Option<MonoTime> {
+        let failures = self.failures.lock();
+        let known = sources.iter().filter_map(|source| failures.get(source));
+        known.map(|(count, last)| last.plus(delay_after(*count))).max()
+    }
+
+    fn count_failure(&self, sources: &[Source], now: MonoTime) {
+        let mut failures = self.failures.lock();
+        failures.retain(|_, (_, last)| now.since(*last) < FORGOTTEN_AFTER);
+        for source in sources {
+            let (count, last) = failures.entry(source.clone()).or_insert((0, now));
+            (*count, *last) = (count.saturating_add(1), now);
+        }
+        while failures.len() > SOURCES_MAX {
+            let least = failures.iter().min_by_key(|(_, failed)| **failed);
+            let Some(least) = least.map(|(source, _)| source.clone()) else { break };
+            failures.remove(&least);
+        }
+    }
+
+    /// Takes back this attempt only: a valid account must not reset the count for guessing at others.
+    pub(crate) fn succeeded(&self, Attempt(sources): Attempt) {
+        let mut failures = self.failures.lock();
+        for source in sources {
+            if let Some((count, _)) = failures.get_mut(&source) {
+                *count = count.saturating_sub(1);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures_util::FutureExt as _;
+    use ottla_platform::clock::ManualClock;
+
+    use super::*;
+
+    fn clocks() -> (Arc<ManualClock>, Clock) {
+        let manual = Arc::new(ManualClock::default());
+        (Arc::clone(&manual), manual)
+    }
+
+    fn address(text: &str) -> IpAddr {
+        text.parse().unwrap()
+    }
+
+    #[tokio::test]
+    async fn failures_are_counted_by_address_and_by_name_and_are_forgotten() {
+        let ((manual, clock), delay) = (clocks(), SignInDelay::default());
+        let at_once = |from, name| delay.wait(&clock, address(from), name).now_or_never();
+        for _ in 0..3 * FREE_FAILURES {
+            delay.succeeded(at_once("2001:db8::1", "ann").expect("successes are free"));
+        }
+        for _ in 0..FREE_FAILURES {
+            assert!(at_once("2001:db8::1", "ann").is_some());
+        }
+        assert!(at_once("192.0.2.1", "ann").is_none(), "the same name");
+        assert!(at_once("2001:db8::2", "bob").is_none(), "the same network");
+        assert!(at_once("192.0.2.1", "bob").is_some());
+        manual.advance(FORGOTTEN_AFTER);
+        assert!(at_once("2001:db8::1", "ann").is_some() && at_once("2001:db8::1", "ann").is_some());
+    }
+
+    #[tokio::test]
+    async fn a_user_behind_the_attackers_proxy_gets_a_turn() {
+        let ((manual, clock), delay) = (clocks(), SignInDelay::default());
+        let attempt = || Box::pin(delay.wait(&clock, address("10.0.0.1"), "ann"));
+        let mut attacker: Vec<_> = (0..40).map(|_| attempt()).collect();
+        let (mut user, mut guesses) = (attempt(), 0);
+        for _ in 0..42 {
+            for connection in &mut attacker {
+                while connection.as_mut().now_or_never().is_some() {
+                    guesses += 1;
+                    assert!(guesses <= 50, "guesses are not slowed down");
+                    *connection = attempt();
+                }
+            }
+            if user.as_mut().now_or_never().is_some() {
+                return;
+            }
+            manual.advance(DELAY_MAX);
+            // Renews the task's budget of operations on tokio's locks.
+            tokio::task::yield_now().await;
+        }
+        panic!("the user is locked out");
+    }
+}
