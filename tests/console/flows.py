@@ -12,10 +12,13 @@ from typing import Callable
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition, murmur2
 from playwright.sync_api import Page, expect
 
+from labels import LabelledProducer, label
 from many import commit_for
+from record_flows import RECORD_FLOWS
+from sign_in_flows import SIGN_IN_FLOWS
 from standstill import Program, hanging, held_back, poisoned, read_at_follower, without_topic
 from stage import Broker, Stage, until
 
@@ -63,17 +66,17 @@ def records(stage: Stage) -> None:
     """Seek, search by key, value and header, follow, save, send and send again."""
     broker = stage.broker()
     stage.run(broker, "topic", "create", "orders", "--partitions", "3")
-    client = producer(broker, compression_type="zstd", partitioner="murmur2_random")
+    orders, began = LabelledProducer(broker.bootstrap, compression_type="zstd"), int(time.time()) * 1000 - 60_000
     for index in range(3000):
         state = "failed" if index == 1234 else "paid"
-        value = json.dumps({"id": 2**53 + 1 + 2 * index, "state": state, "items": [{"sku": f"A-{index % 17}", "count": 1 + index % 3}]})
-        client.produce("orders", value, f"order-{index}", headers={"trace": f"t-{index}"})
-    client.flush()
+        fields = {"id": 2**53 + 1 + 2 * index, "state": state, "items": [{"sku": f"A-{index % 17}", "count": 1 + index % 3}]}
+        orders.send("orders", murmur2(f"order-{index}".encode(), 3), fields, key=f"order-{index}", headers={"trace": f"t-{index}"}, timestamp=began + index)
+    orders.flush()
     page = stage.page(f"{broker.link}#/topics/orders")
     expect(page.get_by_text(re.compile(r"^\d+ shown"))).to_be_visible()
     expect(rows(page, "order-2999").first).to_be_visible()
-    client.produce("orders", b'{"id":1,"state":"live"}', b"follows")
-    client.flush()
+    orders.send("orders", 0, {"id": 1, "state": "live"}, key="follows")
+    orders.flush()
     expect(rows(page, "follows").first).to_be_visible()
     search = page.get_by_label("Find in records")
     page.keyboard.press("/")
@@ -83,7 +86,7 @@ def records(stage: Stage) -> None:
     search.fill("failed")
     expect(page.get_by_text("1 found in 3,001 of 3,001 records")).to_be_visible()
     rows(page, "order-1234").locator("button").click()
-    expect(page.locator("pre")).to_contain_text(f'"id": {2**53 + 1 + 2 * 1234}')
+    expect(page.get_by_label("value", exact=True)).to_contain_text(f'"id": {2**53 + 1 + 2 * 1234}')
     expect(page.locator(".facts")).to_contain_text("t-1234")
     stage.picture(page, "records")
     stage.accessible(page)
@@ -91,7 +94,9 @@ def records(stage: Stage) -> None:
         page.get_by_role("button", name="Save", exact=True).click()
     saved = json.loads(download.value.path().read_text())
     assert (saved["key"], json.loads(saved["value"])["id"]) == ("order-1234", 2**53 + 1 + 2 * 1234), saved
+    stage.has_copies = True
     page.get_by_role("button", name="Send again").click()
+    page.locator(".sure .danger").click()
     expect(page.get_by_text("Stored once more")).to_be_visible()
     search.fill("t-77")
     page.get_by_label("Where to look").select_option("headers")
@@ -158,7 +163,7 @@ def stuck_consumer(stage: Stage) -> None:
     client = producer(broker)
     past = int(time.time() * 1000) - 50 * 60_000
     for index in range(500):
-        client.produce("payments", f"payment {index}", f"{index}", timestamp=past + index * 6000)
+        client.produce("payments", f"payment {label('payments', 0, index)}", f"{index}", timestamp=past + index * 6000)
     client.flush()
     consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "billing", "client.id": "billing-1", "enable.auto.commit": False,
                          "auto.offset.reset": "earliest"})
@@ -509,7 +514,7 @@ def cluster(stage: Stage) -> None:
     stage.run(broker, "topic", "create", "spread", "--partitions", "6")
     client = producer(broker)
     for partition in range(6):
-        client.produce("spread", f"in {partition}", partition=partition)
+        client.produce("spread", f"in {partition} {label('spread', partition, 0)}", partition=partition)
     client.flush()
     for name in ("one", "two", "three", "four"):
         until("a coordinator", lambda: commits(broker, name, TopicPartition("spread", 5, 0)), 60)
@@ -564,14 +569,14 @@ def many_groups(stage: Stage) -> None:
 def seven_tabs(stage: Stage) -> None:
     """Browsers open six connections to a host: the seventh tab answers all the same."""
     broker = stage.broker()
-    stage.run(broker, "produce", "shared", stdin="x\n")
+    stage.run(broker, "produce", "shared", stdin=label("shared", 0, 0))
     context = stage.context()
     pages = [context.new_page() for _ in range(7)]
     for page in pages:
         page.goto(f"{broker.link}#/topics/shared")
     for page in pages:
         expect(page.locator("tbody tr")).to_have_count(1)
-    stage.run(broker, "produce", "shared", stdin="y\n")
+    stage.run(broker, "produce", "shared", stdin=label("shared", 0, 1))
     for page in pages:
         expect(page.locator("tbody tr")).to_have_count(2)
 
@@ -626,4 +631,5 @@ def every_page(stage: Stage) -> None:
 
 FLOWS: list[Callable[[Stage], None]] = [
     first_ten_seconds, records, odd_records, stuck_consumer, standstill, transactions, users, access, read_only, strangers, prefix, over_tls, cluster, follower, many_groups, seven_tabs, every_page,
+    *RECORD_FLOWS, *SIGN_IN_FLOWS,
 ]

@@ -17,8 +17,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Callable, TypeVar
 
+from labels import mislabelled
 from PIL import Image
-from playwright.sync_api import BrowserContext, Page, Route, expect, sync_playwright
+from playwright.sync_api import BrowserContext, Error, Page, Request, Route, expect, sync_playwright
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS, PAGE = ROOT / "docs/console", ROOT / "broker/console/page"
@@ -55,7 +56,7 @@ class Broker:
 
     @property
     def link(self) -> str:
-        return self.ready["console"]
+        return self.ready["console"].split("#")[0]
 
     @property
     def http(self) -> str:
@@ -99,6 +100,8 @@ class Stage:
     brokers: list[Broker] = field(default_factory=list)
     contexts: list[BrowserContext] = field(default_factory=list)
     elsewhere: list[str] = field(default_factory=list)
+    # Whether the flow has sent a labelled record again.
+    has_copies: bool = False
 
     def __enter__(self) -> Stage:
         self.playwright = sync_playwright().start()
@@ -118,7 +121,16 @@ class Stage:
         words = [self.ottla, "dev", "--port", "0", "--print", "json", "--exit-with-parent", "--log", "error"]
         words += ["--brokers", str(brokers)] if brokers > 1 else []
         words += [word for setting in settings for word in ("--set", setting)]
-        process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        return self.started(subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+
+    def server(self, log: Path, *settings: str) -> Broker:
+        """Starts `ottla serve` with the console on, and its log in a file."""
+        words = [str(self.ottla), "serve", "--port", "0", "--print", "json", "--exit-with-parent", "--log", "warn"]
+        words += [word for setting in (f"log.dirs={log}.data", "ottla.console=on", *settings) for word in ("--set", setting)]
+        with log.open("w") as file:
+            return self.started(subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=file, text=True))
+
+    def started(self, process: subprocess.Popen[str]) -> Broker:
         assert process.stdout
         line = process.stdout.readline()
         assert line, f"the broker did not start: {process.wait()}"
@@ -142,10 +154,22 @@ class Stage:
                 self.elsewhere.append(request.url)
 
         context.on("request", look)
+        context.on("requestfinished", self.check_labels)
         if self.from_tree:
             context.route(re.compile(r"/console/(?!api/)"), from_tree)
         self.contexts.append(context)
         return context
+
+    def check_labels(self, request: Request) -> None:
+        """Fails the flow if any page gets a record under another topic, partition or offset than its label names."""
+        if not request.url.endswith("/api/records"):
+            return
+        try:
+            response = request.response()
+            rows = response.json()["records"] if response and response.ok else []
+        except Error:
+            return  # The page was closed or reloaded meanwhile.
+        self.elsewhere += mislabelled(json.loads(request.post_data or "{}")["topic"], rows, self.has_copies)
 
     def page(self, url: str, **options: Any) -> Page:
         page = self.context(**options).new_page()
@@ -194,6 +218,6 @@ class Stage:
             context.close()
         for broker in self.brokers:
             broker.stop()
-        self.contexts, self.brokers = [], []
+        self.contexts, self.brokers, self.has_copies = [], [], False
         found, self.elsewhere = self.elsewhere, []
         assert not found, found

@@ -1,0 +1,201 @@
+"""Flows about records: complete lists, search, reading bytes, saving, sending again, and share groups."""
+from __future__ import annotations
+
+import json
+import re
+import struct
+import time
+import uuid
+from collections.abc import Callable
+
+from confluent_kafka import AcknowledgeType, ShareConsumer, murmur2
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+from labels import LABEL, LabelledProducer
+from many import commit_for
+from playwright.sync_api import Page, expect
+from stage import Stage, until
+
+NANOSECONDS = 1_700_000_000_123_456_789
+
+
+def listed(page: Page, count: int) -> list[str]:
+    """The labels of the list, once it has so many rows."""
+    expect(page.locator(".records tbody tr:not(.detail)")).to_have_count(count)
+    return [found[0] for found in LABEL.finditer(page.locator(".records tbody").inner_text())]
+
+
+def complete_lists(stage: Stage) -> None:
+    """A page of a list or a search is the next 100 records by time, of its own topic, whichever brokers lead the partitions."""
+    broker = stage.broker(brokers=3)
+    client, began = LabelledProducer(broker.bootstrap), int(time.time()) * 1000 - 3_600_000
+    written: dict[str, list[str]] = {"north": [], "south": []}
+    for topic, labels in written.items():
+        stage.run(broker, "topic", "create", topic, "--partitions", "6")
+        # Partition 0 is busy, and the others are quiet.
+        labels += [client.send(topic, 0 if index % 4 else 1 + index % 5, {"status": "ok"}, timestamp=began + 1000 * index) for index in range(600)]
+    client.flush()
+    page = stage.page(f"{broker.link}#/topics/north", timezone_id="Europe/Berlin")
+    assert listed(page, 100) == written["north"][::-1][:100]
+    page.get_by_role("button", name="Show more").first.click()
+    assert listed(page, 200) == written["north"][::-1][:200]
+    page.goto(f"{broker.link}#/topics/south?from=start&find=status")
+    assert listed(page, 100) == written["south"][:100]
+    page.goto(f"{broker.link}#/topics/north?find=status")
+    assert listed(page, 100) == written["north"][::-1][:100]
+    # An opened record stays where it is, and nothing that arrives meanwhile is lost.
+    page.locator(".records [data-row]").first.click()
+    expect(page.get_by_text("Live is paused")).to_be_visible()
+    newer = client.send("north", 3, {"status": "ok"})
+    client.flush()
+    page.locator(".records [data-row]").first.click()
+    assert listed(page, 101)[0] == newer
+    # More than can be followed: the list has the newest ones, not two parts with a hole between them.
+    page.get_by_role("button", name="Live").click()
+    burst = [client.send("north", 0, {"status": "ok"}) for _ in range(300)]
+    client.flush()
+    page.get_by_role("button", name="Live").click()
+    expect(page.locator(".records tbody tr").first).to_contain_text(burst[-1])
+    assert listed(page, 100) == burst[::-1][:100]
+    # A link names the same moment in another time zone.
+    page.get_by_label("Begin").select_option("time")
+    expect(page).to_have_url(re.compile("at=.*Z"))
+    expect(page.locator(".records tbody tr").first).to_contain_text("@north/000/0000")
+    here = listed(page, 100)
+    assert listed(stage.page(page.url, timezone_id="America/New_York"), 100) == here
+
+
+def whole_records(stage: Stage) -> None:
+    """All of a record can be read, copied, saved and restored; a copy stays in its partition."""
+    broker = stage.broker(f"log.message.timestamp.after.max.ms={2**63 - 1}", "num.partitions=2")
+    client = LabelledProducer(broker.bootstrap)
+    trace, long_key = "\tat a.b.C.run(C.java:1)\n" * 100 + "Caused by: the end", json.dumps({"tenant": "t" * 160, "id": 7})
+    headers = [("trace", trace.encode()), ("raw", b"\xff\x00"), ("none", None), *((f"h{index}", b"v") for index in range(57))]
+    other = 1 - murmur2(long_key.encode(), 2)
+    client.send("letters", other, {"text": "x" * 6000, "err": "0x80070005", "name": "Иванов"}, key=long_key, headers=headers)
+    client.send("letters", other, key="evil\u202egnp.exe", timestamp=NANOSECONDS)
+    client.client.produce("letters", b"\x00\x00\x00\x00\x11\x00\x08\x96\x01\x12\x05hello", struct.pack(">q", 1_700_000_000_000), partition=1 - other)
+    client.client.produce("letters", None, uuid.UUID(int=2**127 + 5).bytes, partition=1 - other)
+    client.flush()
+    page = stage.page(f"{broker.link}#/topics/letters")
+    rows = page.locator(".records tbody tr")
+    expect(rows.filter(has_text=str(NANOSECONDS))).to_contain_text("evil\\u{202e}gnp.exe")
+    avro = rows.filter(has_text="schema 17")
+    expect(avro.locator("td.key")).to_have_text(re.compile(r"^1700000000000 0x0000018bcfe56800 8 B$"))
+    expect(avro.locator("td").last).to_have_text(re.compile("^schema 17 hello 0x"))
+    avro.locator("button").click()
+    expect(page.get_by_label("value", exact=True)).to_contain_text(re.compile(r"68 65 6c 6c 6f +\.+hello"))
+    if stage.shows:
+        page.screenshot(path=stage.shown("record-binary"))
+    page.get_by_label("Show value as").select_option("Protobuf")
+    expect(page.get_by_label("value", exact=True)).to_have_text('1: 150\n2: "hello"')
+    rows.filter(has_text="0x8000").locator("button").click()
+    page.get_by_label("Show key as").select_option("UUID")
+    expect(page.get_by_label("key", exact=True)).to_have_text("80000000-0000-0000-0000-000000000005")
+    rows.filter(has_text="tenant").locator("button").click()
+    expect(page.get_by_label("key", exact=True)).to_contain_text('"id": 7')
+    expect(page.locator(".facts")).to_contain_text(re.compile("Caused by: the end.*h56", re.DOTALL))
+    page.get_by_role("button", name="Copy").last.click()
+    expect(page.get_by_role("button", name="Copied", exact=True)).to_be_visible()
+    assert json.loads(page.evaluate("navigator.clipboard.readText()"))["text"] == "x" * 6000
+    if stage.shows:
+        page.screenshot(path=stage.shown("record-headers"), full_page=True)
+    stage.accessible(page)
+    saved_and_restored(stage, page)
+    stage.has_copies = True
+    page.get_by_role("button", name="Send again").click()
+    page.locator(".sure .danger").click()
+    expect(page.get_by_text(f"Stored once more: partition {other},")).to_be_visible()
+    for text in ("0x80070005", "иванов"):
+        page.goto(f"{broker.link}#/topics/letters?find={text}")
+        expect(page.get_by_label("Find in records")).to_have_value(text)
+        expect(rows.filter(has_text="tenant")).to_have_count(2)
+    stage.run(broker, "topic", "create", "typed", "--partitions", "1")
+    assert broker.ask("change/produce", {"topic": "typed", "value": "0g", "formats": {"value": "hex"}})[0] == 400
+    page.goto(f"{broker.link}#/topics/typed?tab=send")
+    page.get_by_role("textbox", name="Key").fill("68 69")
+    page.get_by_label("key as").select_option("hex")
+    page.get_by_role("textbox", name="Value").fill("0x80070005")
+    page.get_by_role("button", name="Send").click()
+    expect(page.get_by_text("Stored: partition 0")).to_be_visible()
+    typed = json.loads(stage.run(broker, "consume", "typed", "-e", "--format", "json"))
+    assert (typed["key"], typed["value"]) == ("hi", "0x80070005"), typed
+
+
+def saved_and_restored(stage: Stage, page: Page) -> None:
+    """The file is what `consume` writes, without the aborted record, and `produce` makes the same records of it."""
+    broker = stage.brokers[0]
+
+    def consumed(topic: str) -> list[str]:
+        lines = stage.run(broker, "consume", topic, "-e", "--isolation", "read-committed", "--format", "json").split("\n")[:-1]
+        return sorted(lines, key=lambda line: json.loads(line)["partition"])
+
+    aborting = LabelledProducer(broker.bootstrap, transactional_id="undone").client
+    aborting.init_transactions(20)
+    aborting.begin_transaction()
+    aborting.produce("letters", b"never committed", partition=0)
+    aborting.flush()
+    aborting.abort_transaction()
+    page.reload()
+    expect(page.locator(".records tbody tr").filter(has_text="never committed")).to_be_visible()
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Save", exact=True).click()
+    expect(page.get_by_text("Saved 4 records. Left out 1 record of aborted or open transactions.")).to_be_visible()
+    saved = download.value.path().read_text()
+    assert saved.split("\n")[:-1] == consumed("letters")
+    stage.run(broker, "produce", "restore", "--input", "json", stdin=saved)
+    assert [line.replace('"topic":"restore"', '"topic":"letters"') for line in consumed("restore")] == consumed("letters")
+
+
+def share_group(stage: Stage) -> None:
+    """A share group shows the figures of `ottla group describe`, and a warning once its worker has stopped."""
+    broker = stage.broker()
+    client = LabelledProducer(broker.bootstrap)
+    for index in range(40):
+        client.send(("jobs", "mail")[index % 2], timestamp=int(time.time()) * 1000 - 600_000)
+    client.flush()
+    earliest = ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    for altered in admin.incremental_alter_configs([ConfigResource("GROUP", "workers", incremental_configs=[earliest])]).values():
+        altered.result(30)
+    worker = ShareConsumer({"bootstrap.servers": broker.bootstrap, "group.id": "workers", "share.acknowledgement.mode": "explicit"})
+    worker.subscribe(["jobs"])
+    # The first record stays, so the lag is less than the end minus the start offset.
+    for record in until("records", lambda: list(worker.poll(0.2)), 60):
+        worker.acknowledge(record, AcknowledgeType.ACCEPT if record.offset() in range(1, 6) else AcknowledgeType.RELEASE)
+    worker.commit_sync()
+    (described,) = json.loads(stage.run(broker, "group", "describe", "workers", "--format", "json"))["items"]
+    assert described["lag"] == 15, described
+    page = stage.page(f"{broker.link}#/topics/jobs?tab=groups")
+    expect(page.locator("tbody tr")).to_have_text(re.compile("workers.*share15$"))
+    page.goto(broker.link)
+    page.locator(".lagging").get_by_role("link", name="workers").click()
+    work = [str(described["work"][0][name]) for name in ("locked", "waiting", "deliveries", "dead_letters")]
+    expect(page.locator("tbody").first.locator("td")).to_have_text(["0", "0", "20", re.compile(r"^15 · oldest \d+ min"), *work])
+    worker.close()
+    expect(page.locator(".why")).to_contain_text("no worker is connected")
+    expect(page.locator(".bar")).to_contain_text("lag of 15 records")
+    expect(page.get_by_role("heading", name="Reset offsets")).to_have_count(0)
+    if stage.shows:
+        page.screenshot(path=stage.shown("share-group"))
+    fits_a_phone(stage, page)
+
+
+def fits_a_phone(stage: Stage, page: Page) -> None:
+    """No page is wider than a phone, with long names in it."""
+    broker, name = stage.brokers[0], "orders_of_the_european_warehouse_v2"
+    client = LabelledProducer(broker.bootstrap, transactional_id=f"{name}_tx")
+    client.client.init_transactions(20)
+    client.client.begin_transaction()
+    client.send(name)
+    client.flush()
+    commit_for(broker.bootstrap, [f"{name}_reader"], name)
+    page.set_viewport_size({"width": 375, "height": 700})
+    for path in ("transactions", "groups", f"groups/{name}_reader", "groups/workers", "topics", f"topics/{name}"):
+        page.goto(f"{broker.link}#/{path}")
+        expect(page.locator("tbody tr").filter(has_text={"transactions": "from group", "groups/workers": "jobs"}.get(path, name)).first).to_be_visible()
+        if stage.shows:
+            page.screenshot(path=stage.shown(f"phone-{path.replace('/', '-')}"))
+        assert page.evaluate("document.documentElement.scrollWidth") <= 375, path
+
+
+RECORD_FLOWS: list[Callable[[Stage], None]] = [complete_lists, whole_records, share_group]
