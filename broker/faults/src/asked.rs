@@ -17,6 +17,8 @@ pub struct Asked<'a> {
     pub correlation_id: i32,
     pub broker: i32,
     pub client: Option<&'a Arc<str>>,
+    /// The client's TCP port, which tells its connections apart.
+    pub client_port: u16,
     pub body: &'a Bytes,
     pub topics: &'a Arc<dyn Topics>,
     pub at_ms: i64,

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use crate::asked::Asked;
 use crate::fault::{End, Fault, Unsound, Which};
 use crate::looking::look;
+use crate::readers::{Readers, has_assignment};
 use crate::refusal::first_error;
 use crate::seen::{Journal, Seen};
 
@@ -53,6 +54,10 @@ struct Standing {
     /// The last hit that is not held any more.
     released: u64,
     is_removed: bool,
+    /// Whether the test has read the number of hits, and so knows when there was none.
+    is_inspected: bool,
+    /// Whether it belongs to an earlier test on the same brokers.
+    is_ended: bool,
 }
 
 #[derive(Debug, Default)]
@@ -68,12 +73,15 @@ pub struct Faults {
     changed: watch::Sender<()>,
     /// Whether anybody has asked for anything yet.
     is_used: AtomicBool,
+    /// Whether a request was served before that, without being recorded.
+    has_missed: AtomicBool,
 }
 
 impl Default for Faults {
     fn default() -> Self {
         let changed = watch::Sender::new(());
-        Self { state: Mutex::default(), changed, is_used: AtomicBool::new(false) }
+        let (is_used, has_missed) = (AtomicBool::new(false), AtomicBool::new(false));
+        Self { state: Mutex::default(), changed, is_used, has_missed }
     }
 }
 
@@ -85,6 +93,12 @@ pub struct FaultHandle {
 }
 
 impl Standing {
+    /// Whether its test would pass without knowing that the fault did nothing.
+    const fn is_untested(&self) -> bool {
+        let is_withdrawn = self.is_removed && self.is_inspected;
+        self.hits == 0 && !self.is_ended && !is_withdrawn
+    }
+
     /// Counts a request that the fault is for; the number of the hit, where it is one.
     fn hit(&mut self) -> Option<u64> {
         if self.is_removed || self.fault.times.is_some_and(|times| self.hits >= times) {
@@ -121,10 +135,20 @@ impl Faults {
         self.is_used.store(true, Ordering::Relaxed);
     }
 
-    /// Whether brokers show their requests.
+    /// Whether a broker is to pass the request that has just arrived to [`Self::meet`].
     #[must_use]
-    pub fn is_used(&self) -> bool {
-        self.is_used.load(Ordering::Relaxed)
+    pub fn records_request(&self) -> bool {
+        let is_used = self.is_used.load(Ordering::Relaxed);
+        if !is_used {
+            self.has_missed.store(true, Ordering::Relaxed);
+        }
+        is_used
+    }
+
+    /// Whether requests were served before recording began. True only once, for one warning.
+    #[must_use]
+    pub fn take_missed(&self) -> bool {
+        self.has_missed.swap(false, Ordering::Relaxed)
     }
 
     /// From now on, requests go wrong in this way.
@@ -136,7 +160,15 @@ impl Faults {
         self.begin();
         let mut state = self.state.lock();
         let id = state.faults.last_key_value().map_or(1, |(last, _)| last + 1);
-        let standing = Standing { fault, met: 0, hits: 0, released: 0, is_removed: false };
+        let standing = Standing {
+            fault,
+            met: 0,
+            hits: 0,
+            released: 0,
+            is_removed: false,
+            is_inspected: false,
+            is_ended: false,
+        };
         state.faults.insert(id, standing);
         Ok(FaultHandle { faults: Arc::clone(self), id })
     }
@@ -148,17 +180,22 @@ impl Faults {
         is_there.then(|| FaultHandle { faults: Arc::clone(self), id })
     }
 
-    /// Those that were never hit and not removed either: a test that ends with one has not tested it.
+    /// The faults that were never hit, which fails their test. Exempt is one that the test has removed and
+    /// whose hits it has read: that is how a test asserts that no such request is sent.
     #[must_use]
     pub fn never_hit(&self) -> Vec<String> {
         let state = self.state.lock();
-        let unhit = state.faults.values().filter(|of| of.hits == 0 && !of.is_removed);
-        unhit.map(|of| of.fault.to_string()).collect()
+        let mut unhit: Vec<_> = state.faults.values().filter(|of| of.is_untested()).collect();
+        unhit.sort_by_key(|of| of.is_removed);
+        unhit.iter().map(|of| of.fault.to_string()).collect()
     }
 
-    /// Removes all faults, as the end of a test does that shares its brokers with others.
-    pub fn clear(&self) {
-        self.state.lock().faults.values_mut().for_each(|of| of.is_removed = true);
+    /// Removes all faults and starts [`Self::seen`] anew, for the next test on the same brokers.
+    pub fn end_test(&self) {
+        let mut state = self.state.lock();
+        state.faults.values_mut().for_each(|of| (of.is_removed, of.is_ended) = (true, true));
+        state.journal.end_test();
+        drop(state);
         self.changed.send_replace(());
     }
 
@@ -175,6 +212,7 @@ impl Faults {
             version: asked.version,
             broker: asked.broker,
             client: asked.client.cloned(),
+            client_port: asked.client_port,
             names: looked.names,
             acks: looked.acks,
             session_ms: looked.session_ms,
@@ -182,6 +220,7 @@ impl Faults {
             batches: looked.batches,
             answered: false,
             error: None,
+            assigns: false,
         };
         let step = state.step(&seen);
         state.journal.note(seen);
@@ -192,8 +231,9 @@ impl Faults {
 
     /// What a request was answered with: a whole frame, or nothing.
     pub fn answered(&self, number: u64, (key, version): (i16, i16), frame: Option<Bytes>) {
+        let assigns = frame.clone().is_some_and(|frame| has_assignment(key, version, frame));
         let error = frame.and_then(|frame| first_error(key, version, frame));
-        self.state.lock().journal.answer(number, error);
+        self.state.lock().journal.answer(number, error, assigns);
         self.changed.send_replace(());
     }
 
@@ -206,7 +246,7 @@ impl Faults {
         self.until(is_free).await;
     }
 
-    /// The requests so far, oldest first.
+    /// The requests of this test so far, oldest first.
     ///
     /// # Errors
     /// No request is like that.
@@ -214,7 +254,19 @@ impl Faults {
         which.check()?;
         self.begin();
         let state = self.state.lock();
-        Ok(state.journal.iter().filter(|seen| which.takes(seen)).cloned().collect())
+        Ok(state.journal.of_this_test().filter(|seen| which.takes(seen)).cloned().collect())
+    }
+
+    /// The newest value that `pick` finds in such requests, including those of earlier tests.
+    pub fn latest<T>(&self, which: &Which, pick: impl FnMut(&Seen) -> Option<T>) -> Option<T> {
+        self.begin();
+        self.state.lock().journal.iter().rev().filter(|seen| which.takes(seen)).find_map(pick)
+    }
+
+    /// The consumers that have fetched since a group's latest assignment.
+    #[must_use]
+    pub fn readers(&self, group: &str) -> Readers {
+        Readers::of(group, self.state.lock().journal.iter().rev())
     }
 
     /// Completes once so many of them are answered, with all of them.
@@ -225,7 +277,7 @@ impl Faults {
         which.check()?;
         self.begin();
         let enough = |state: &State| {
-            let found = || state.journal.iter().filter(|seen| which.takes(seen));
+            let found = || state.journal.of_this_test().filter(|seen| which.takes(seen));
             let answered = found().filter(|seen| seen.answered).count();
             (answered >= count).then(|| found().cloned().collect())
         };
@@ -260,7 +312,17 @@ impl FaultHandle {
     /// How many requests went wrong so far.
     #[must_use]
     pub fn hits(&self) -> u64 {
-        self.faults.state.lock().faults.get(&self.id).map_or(0, |of| of.hits)
+        self.faults.state.lock().faults.get_mut(&self.id).map_or(0, |of| {
+            of.is_inspected = true;
+            of.hits
+        })
+    }
+
+    /// Its description, if it is among [`Faults::never_hit`].
+    #[must_use]
+    pub fn never_hit(&self) -> Option<String> {
+        let state = self.faults.state.lock();
+        state.faults.get(&self.id).filter(|of| of.is_untested()).map(|of| of.fault.to_string())
     }
 
     /// Completes once it was hit so many times.
@@ -296,6 +358,7 @@ mod tests {
             version: 4,
             broker: 1,
             client: Some(client.into()),
+            client_port: 0,
             names: crate::Names::default(),
             acks: None,
             session_ms: None,
@@ -303,6 +366,7 @@ mod tests {
             batches: Vec::new(),
             answered: false,
             error: None,
+            assigns: false,
         }
     }
 
@@ -329,6 +393,30 @@ mod tests {
         first.remove();
         assert_eq!((met(), met()), (Some(End::Silence), None));
         assert_eq!((first.hits(), second.hits()), (1, 1));
+    }
+
+    #[test]
+    fn removing_a_fault_does_not_hide_that_it_was_never_hit() {
+        let faults = Arc::new(Faults::default());
+        let fault = faults.add(on("Produce").topic("tpyo").silence()).expect("sound");
+        fault.remove();
+        assert_eq!(faults.never_hit(), ["Produce, topic tpyo: silence"]);
+        assert_eq!(fault.hits(), 0);
+        assert!(faults.never_hit().is_empty(), "the test has read the hits itself");
+    }
+
+    #[tokio::test]
+    async fn the_next_test_has_neither_the_faults_nor_the_requests_of_the_last() {
+        let faults = Arc::new(Faults::default());
+        let all = Which::default();
+        faults.add(on("Produce").silence()).expect("sound");
+        faults.state.lock().journal.note(Seen { answered: true, ..heartbeat(1, "a") });
+        faults.end_test();
+        assert!(faults.never_hit().is_empty());
+        assert!(faults.seen(&all).expect("sound").is_empty());
+        let waits = std::pin::pin!(faults.wait_for(&all, 1));
+        assert!(futures_util::poll!(waits).is_pending());
+        assert_eq!(faults.latest(&all, |seen| Some(seen.number)), Some(1));
     }
 
     #[tokio::test]

@@ -27,6 +27,8 @@ pub struct Seen {
     pub version: i16,
     pub broker: i32,
     pub client: Option<Arc<str>>,
+    /// The client's TCP port, which tells its connections apart.
+    pub client_port: u16,
     pub names: Names,
     /// Of Produce: 0, 1 or -1 for all.
     pub acks: Option<i16>,
@@ -39,6 +41,8 @@ pub struct Seen {
     pub answered: bool,
     /// The first error of its answer.
     pub error: Option<ErrorCode>,
+    /// Of a group heartbeat: whether the response carried an assignment.
+    pub assigns: bool,
 }
 
 /// What Produce brought for one partition, as it came.
@@ -65,6 +69,8 @@ pub(crate) struct Journal {
     requests: VecDeque<Seen>,
     bytes: usize,
     last: u64,
+    /// The last request of earlier tests on the same brokers.
+    last_of_earlier_tests: u64,
 }
 
 fn weight(seen: &Seen) -> usize {
@@ -86,15 +92,23 @@ impl Journal {
         }
     }
 
-    pub(crate) fn answer(&mut self, number: u64, error: Option<ErrorCode>) {
+    pub(crate) fn answer(&mut self, number: u64, error: Option<ErrorCode>, assigns: bool) {
         // They are in order, and most answers are to the newest.
         let found = self.requests.iter_mut().rev().find(|seen| seen.number <= number);
         if let Some(seen) = found.filter(|seen| seen.number == number) {
-            (seen.answered, seen.error) = (true, error);
+            (seen.answered, seen.error, seen.assigns) = (true, error, assigns);
         }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Seen> {
+    pub(crate) const fn end_test(&mut self) {
+        self.last_of_earlier_tests = self.last;
+    }
+
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Seen> {
         self.requests.iter()
+    }
+
+    pub(crate) fn of_this_test(&self) -> impl Iterator<Item = &Seen> {
+        self.iter().skip_while(|seen| seen.number <= self.last_of_earlier_tests)
     }
 }

@@ -67,6 +67,7 @@ fn every_version_of_every_api_tells_the_error() {
                     correlation_id: 5,
                     broker: 1,
                     client: None,
+                    client_port: 0,
                     body: &body,
                     topics: &topics,
                     at_ms: 0,

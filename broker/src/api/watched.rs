@@ -39,7 +39,7 @@ pub(crate) fn request(
     entry: &'static ApiEntry,
     body: Bytes,
 ) -> Dispatched {
-    if !faults.is_used() || ctx.client_id.as_deref() == Some(OWN_CLIENT) {
+    if ctx.client_id.as_deref() == Some(OWN_CLIENT) || !faults.records_request() {
         return carry_out(ctx, entry, body);
     }
     let body = match entry.key {
@@ -79,6 +79,7 @@ fn asked<'a>(
         correlation_id: ctx.correlation_id,
         broker: ctx.services.node_id.0,
         client: ctx.client_id.as_ref(),
+        client_port: ctx.connection.peer.port(),
         body,
         topics,
         at_ms: ctx.now.wall.0,

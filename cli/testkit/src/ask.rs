@@ -14,10 +14,11 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use crate::controls::{self, ControlError, PATIENCE, Settled};
+use crate::controls::{self, ControlError, PATIENCE};
 use crate::disk::Health;
 use crate::fleet::{Deed, Fleet};
 use crate::members;
+use crate::settled::{self, Settled};
 use crate::span::Span;
 
 /// All controls.
@@ -59,20 +60,12 @@ pub async fn run(fleet: &Fleet, name: &str, asked: Map<String, Value>) -> Answer
             Ok(done(()))
         }
         "remove" => {
-            of(fleet, read::<Handle>(asked)?.fault)?.remove();
-            Ok(done(()))
+            let fault = of(fleet, read::<Handle>(asked)?.fault)?;
+            fault.remove();
+            Ok(json!({ "never_hit": Vec::from_iter(fault.never_hit()) }))
         }
         "seen" => seen(fleet, asked).await,
-        "settled" => {
-            let SettledAsked { group, members, lag, within } = read(asked)?;
-            let wanted = Settled { group, members, lag };
-            let view = controls::settled(bootstrap, &wanted, within.map_or(PATIENCE, |of| of.0));
-            let members = view.await?.members.into_iter().map(|member| {
-                let partitions = member.partitions.iter().map(|(name, of)| format!("{name}-{of}"));
-                json!({ "client": member.client_id, "partitions": partitions.collect::<Vec<_>>() })
-            });
-            Ok(json!({ "members": members.collect::<Vec<_>>() }))
-        }
+        "settled" => settled(fleet, read(asked)?).await,
         "rebalance" => {
             let GroupAsked { group } = read(asked)?;
             members::rebalance(bootstrap, fleet.faults(), &group).await.map(done)
@@ -92,10 +85,10 @@ pub async fn run(fleet: &Fleet, name: &str, asked: Map<String, Value>) -> Answer
         }
         "save" => fleet.save(&read::<NameAsked>(asked)?.name).await.map(done),
         "load" => fleet.load(&read::<NameAsked>(asked)?.name).await.map(done),
-        "topic" => topic(bootstrap, read(asked)?).await.map(done),
+        "topic" => topic(bootstrap, read(asked)?).await,
         "end" => {
             let never_hit = fleet.faults().never_hit();
-            fleet.faults().clear();
+            fleet.faults().end_test();
             Ok(json!({ "never_hit": never_hit }))
         }
         _ => Err(refused(format!("there is no control {name}, but {}", NAMES.join(", ")))),
@@ -315,6 +308,18 @@ async fn seen(fleet: &Fleet, mut asked: Map<String, Value>) -> Answer {
     Ok(json!({ "requests": found.iter().map(request).collect::<Vec<_>>() }))
 }
 
+/// The helpers of all languages show a response's `warning` to the test.
+async fn settled(fleet: &Fleet, asked: SettledAsked) -> Answer {
+    let SettledAsked { group, members, lag, within } = asked;
+    let (wanted, within) = (Settled { group, members, lag }, within.map_or(PATIENCE, |of| of.0));
+    let outcome = settled::wait(fleet.bootstrap(), fleet.faults(), &wanted, within).await?;
+    let members = outcome.view.members.into_iter().map(|member| {
+        let partitions = member.partitions.iter().map(|(name, of)| format!("{name}-{of}"));
+        json!({ "client": member.client_id, "partitions": partitions.collect::<Vec<_>>() })
+    });
+    Ok(json!({ "members": members.collect::<Vec<_>>(), "warning": outcome.warning }))
+}
+
 fn request(seen: &Seen) -> Value {
     let topics: Vec<&str> = seen.names.topics.iter().map(|topic| &*topic.name).collect();
     json!({
@@ -386,7 +391,7 @@ async fn later(fleet: &Fleet, asked: LaterAsked) -> Result<(), ControlError> {
     }
 }
 
-async fn topic(bootstrap: &str, asked: TopicAsked) -> Result<(), ControlError> {
+async fn topic(bootstrap: &str, asked: TopicAsked) -> Answer {
     let plain = |value: Value| match value {
         Value::String(text) => text,
         other => other.to_string(),
@@ -399,5 +404,5 @@ async fn topic(bootstrap: &str, asked: TopicAsked) -> Result<(), ControlError> {
         assignment: Vec::new(),
         configs: configs.collect(),
     };
-    controls::create_topic(bootstrap, topic, asked.keep).await
+    Ok(json!({ "partitions": controls::create_topic(bootstrap, topic, asked.keep).await? }))
 }

@@ -1,16 +1,14 @@
 //! Controls that need no back door: what any client may ask of a cluster, done and waited for.
 //!
-//! Owns: when a group is settled, a leader that moves, a transaction that ends. Never: a rule of the broker,
+//! Owns: a topic that is created, a leader that moves, a transaction that ends. Never: a rule of the broker,
 //! or a member of a group (`members`). Invariant: a control that returns has had its effect, or says why not.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ottla_client::admin::{self, Effect, NewTopic};
 use ottla_client::error::ClientError;
-use ottla_client::groups::{self, GroupView, Pending};
-use ottla_client::offsets::{self, Isolation, LATEST, Partition};
+use ottla_client::offsets::Partition;
 use ottla_client::replicas::{self, Election};
 use ottla_client::{Client, ClientOptions, transactions};
 use ottla_faults::OWN_CLIENT;
@@ -34,16 +32,6 @@ pub(crate) fn refused(why: impl Into<String>) -> ControlError {
     ControlError::Refused(why.into())
 }
 
-/// What is expected of a group.
-#[derive(Clone, Debug, Default)]
-pub struct Settled {
-    pub group: String,
-    /// Exactly so many members; at least one where it is left open.
-    pub members: Option<usize>,
-    /// At most so many records that are not committed, of every partition; 0 is read to the end.
-    pub lag: Option<i64>,
-}
-
 pub(crate) async fn connect(bootstrap: &str) -> Result<Arc<Client>, ControlError> {
     let mut options = ClientOptions::to(bootstrap.split(','));
     OWN_CLIENT.clone_into(&mut options.client_id);
@@ -52,6 +40,7 @@ pub(crate) async fn connect(bootstrap: &str) -> Result<Arc<Client>, ControlError
 }
 
 /// Makes a topic, which has leaders when this returns. With `keep` one that is there is no error.
+/// Returns how many partitions it has.
 ///
 /// # Errors
 /// The broker's words.
@@ -59,7 +48,7 @@ pub async fn create_topic(
     bootstrap: &str,
     topic: NewTopic,
     keep: bool,
-) -> Result<(), ControlError> {
+) -> Result<usize, ControlError> {
     let client = connect(bootstrap).await?;
     let name = topic.name.clone();
     let response = admin::create_topics(&client, &[topic], Effect::Apply).await?;
@@ -72,60 +61,9 @@ pub async fn create_topic(
             return Err(refused(format!("topic {name}: {}: {words}", code.name())));
         }
     }
-    Ok(client.await_topics(&[&name]).await?)
-}
-
-/// Waits until a group's members have their partitions, and have read them where that is asked for.
-///
-/// # Errors
-/// What the group is like instead, after `within`.
-pub async fn settled(
-    bootstrap: &str,
-    wanted: &Settled,
-    within: Duration,
-) -> Result<GroupView, ControlError> {
-    let client = connect(bootstrap).await?;
-    let end = Instant::now() + within;
-    loop {
-        let missing = match groups::describe(&client, &wanted.group).await {
-            Ok(view) => match unsettled(&client, &view, wanted).await? {
-                None => return Ok(view),
-                Some(missing) => missing,
-            },
-            Err(ClientError::Refused { code: ErrorCode::GroupIdNotFound, .. }) => {
-                "it does not exist".to_owned()
-            }
-            Err(error) if error.retriable() => error.to_string(),
-            Err(error) => return Err(error.into()),
-        };
-        if Instant::now() >= end {
-            return Err(refused(format!("group {} is not settled: {missing}", wanted.group)));
-        }
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
-}
-
-/// What a group lacks.
-async fn unsettled(
-    client: &Arc<Client>,
-    view: &GroupView,
-    wanted: &Settled,
-) -> Result<Option<String>, ControlError> {
-    let members = view.members.len();
-    if view.state != "Stable" || wanted.members.map_or(members == 0, |wanted| wanted != members) {
-        return Ok(Some(format!("{} with {members} members", view.state)));
-    }
-    let Some(lag) = wanted.lag else { return Ok(None) };
-    let assigned = view.members.iter().flat_map(|member| &member.partitions);
-    let questions: BTreeMap<Partition, i64> = assigned.map(|of| (of.clone(), LATEST)).collect();
-    let committed = groups::committed(client, &wanted.group, Pending::Ignore).await?;
-    let ends = offsets::list(client, &questions, Isolation::ReadUncommitted).await?;
-    let behind = ends.into_iter().find_map(|((topic, partition), end)| {
-        let end = end.ok()?.offset;
-        let at = committed.get(&(topic.clone(), partition)).map_or(0, |found| found.offset);
-        (end - at > lag).then(|| format!("{topic}-{partition} is committed up to {at} of {end}"))
-    });
-    Ok(behind)
+    client.await_topics(&[&name]).await?;
+    let view = client.metadata(Some(&[&name])).await?;
+    Ok(view.topic(&name).map_or(0, |topic| topic.partitions.len()))
 }
 
 /// Has a broker lead a partition; one without a replica of it gets one.

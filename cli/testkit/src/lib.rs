@@ -17,6 +17,7 @@ pub mod disk;
 pub mod fleet;
 pub mod members;
 pub mod node;
+pub mod settled;
 pub mod span;
 
 pub use fleet::Fleet;

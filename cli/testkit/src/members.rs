@@ -61,8 +61,7 @@ pub async fn rebalance(bootstrap: &str, faults: &Faults, group: &str) -> Result<
 /// Whoever joins a streams group has to have the same topology, which its members once sent.
 fn topology_of(faults: &Faults, group: &str) -> Result<Arc<StreamsTopology>, ControlError> {
     let joins = Which { group: Some(group.to_owned()), ..Which::default() };
-    let joins = faults.seen(&joins).map_err(|error| refused(error.to_string()))?;
-    let last = joins.into_iter().rev().find_map(|seen| seen.topology);
+    let last = faults.latest(&joins, |seen| seen.topology.clone());
     last.ok_or_else(|| refused(format!("streams group {group} was there before this test looked")))
 }
 
@@ -223,9 +222,8 @@ async fn session_of(
 ) -> Result<Duration, ControlError> {
     let millis = if view.kind == "classic" {
         let (group, client) = (Some(view.id.clone()), Some(id.to_owned()));
-        let joins = faults.seen(&Which { group, client, ..Which::default() });
-        let joins = joins.map_err(|error| refused(error.to_string()))?;
-        joins.iter().rev().find_map(|seen| seen.session_ms).map(i64::from)
+        let joins = Which { group, client, ..Which::default() };
+        faults.latest(&joins, |seen| seen.session_ms).map(i64::from)
     } else {
         let settings = configs::describe(client, &Resource::Group(view.id.clone())).await?;
         let key = format!("{}.session.timeout.ms", view.kind);

@@ -8,9 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use ottla_faults::{Fault, FaultHandle, Seen};
-use ottla_testkit::controls::Settled;
 use ottla_testkit::disk::Health;
 use ottla_testkit::fleet::State;
+use ottla_testkit::settled::Settled;
 
 use crate::builder::Builder;
 use crate::client::TestRecord;
@@ -168,6 +168,18 @@ impl TestCluster {
     /// What the group is like instead, after 30 s.
     pub fn settled(&self, expected: &Settled) -> Result<(), HarnessError> {
         wait(self.0.settled(expected))
+    }
+
+    /// See [`crate::TestCluster::settled_within`].
+    ///
+    /// # Errors
+    /// What the group is like instead, after `within`.
+    pub fn settled_within(
+        &self,
+        expected: &Settled,
+        within: Duration,
+    ) -> Result<Option<String>, HarnessError> {
+        wait(self.0.settled_within(expected, within))
     }
 
     /// See [`crate::TestCluster::rebalance`].

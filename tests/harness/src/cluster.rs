@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_faults::{Fault, FaultHandle, Faults, Seen};
-use ottla_testkit::controls::{self, Settled};
+use ottla_testkit::controls::{self, ControlError};
 use ottla_testkit::disk::{Disk, Health};
 use ottla_testkit::fleet::{self, State};
 use ottla_testkit::members;
 use ottla_testkit::node::{self, End, Node};
+use ottla_testkit::settled::{self, Settled};
 
 use tempfile::TempDir;
 
@@ -61,7 +62,10 @@ impl Drop for Data {
     }
 }
 
-#[allow(clippy::print_stderr, reason = "a panicking test has no other way to say where to look")]
+#[allow(
+    clippy::print_stderr,
+    reason = "the harness installs no logger, and a test shows its stderr"
+)]
 fn report(line: &str) {
     eprintln!("ottla-harness: {line}");
 }
@@ -298,6 +302,12 @@ impl TestCluster {
     #[must_use]
     pub fn seen(&self, which: &Fault) -> Vec<Seen> {
         let seen = self.faults.seen(&which.which);
+        if self.faults.take_missed() {
+            report(
+                "`seen` lacks the requests before the first `fault`, `seen` or `settled`: \
+                 call `seen` once before the client starts",
+            );
+        }
         seen.unwrap_or_else(|unsound| panic!("{unsound}"))
     }
 
@@ -307,13 +317,28 @@ impl TestCluster {
         self.faults.never_hit()
     }
 
-    /// Waits until a group's members have their partitions, and have read them where that is asked for.
+    /// Waits until a group's members have their partitions and fetch them, and for its lag if that is asked
+    /// for. If a member does not fetch within 3 s, it returns with a warning on stderr.
     ///
     /// # Errors
     /// What the group is like instead, after 30 s.
     pub async fn settled(&self, expected: &Settled) -> Result<(), HarnessError> {
-        controls::settled(self.any_running(), expected, controls::PATIENCE).await?;
+        if let Some(warning) = self.settled_within(expected, controls::PATIENCE).await? {
+            report(&warning);
+        }
         Ok(())
+    }
+
+    /// As [`Self::settled`] with another timeout. Returns the warning instead of printing it.
+    ///
+    /// # Errors
+    /// What the group is like instead, after `within`.
+    pub async fn settled_within(
+        &self,
+        expected: &Settled,
+        within: Duration,
+    ) -> Result<Option<String>, HarnessError> {
+        Ok(settled::wait(self.any_running(), &self.faults, expected, within).await?.warning)
     }
 
     /// Begins a rebalance of a group now. Of a streams group its members have to have joined after the first
@@ -336,10 +361,14 @@ impl TestCluster {
     /// Does for one topic now what is due after so long: retention and compaction. No clock moves.
     ///
     /// # Errors
-    /// A broker ended by itself.
+    /// No running broker has the topic, or one ended by itself.
     pub async fn later(&self, by: Duration, topic: &str) -> Result<(), HarnessError> {
+        let mut is_found = false;
         for node in self.nodes.iter().filter(|node| node.is_running()) {
-            node.later(topic, by).await?;
+            is_found |= node.later(topic, by).await?;
+        }
+        if !is_found {
+            return Err(ControlError::Refused(format!("there is no topic {topic}")).into());
         }
         Ok(())
     }

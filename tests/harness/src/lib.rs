@@ -28,6 +28,6 @@ pub use cluster::TestCluster;
 pub use error::HarnessError;
 pub use ottla_faults::{Fault, FaultHandle, Seen, on};
 pub use ottla_protocol::ErrorCode;
-pub use ottla_testkit::controls::Settled;
 pub use ottla_testkit::disk::Health;
 pub use ottla_testkit::fleet::State;
+pub use ottla_testkit::settled::Settled;

@@ -7,6 +7,8 @@
 
 #[path = "controls/documented.rs"]
 mod documented;
+#[path = "controls/settled.rs"]
+mod settled;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -115,7 +117,9 @@ async fn the_cases_of_all_languages() {
 #[should_panic(expected = "never hit: Produce, topic orders: silence")]
 async fn a_test_fails_whose_fault_was_never_hit() {
     let cluster = TestCluster::start().await.unwrap();
-    cluster.fault(on("Fetch").silence()).remove();
+    let unwanted = cluster.fault(on("Fetch").silence());
+    assert_eq!(unwanted.hits(), 0);
+    unwanted.remove();
     let _fault = cluster.fault(on("Produce").topic("orders").silence());
 }
 
@@ -157,11 +161,13 @@ async fn a_group_settles_rebalances_and_loses_who_is_silent() {
     let mut member = member(&cluster, "a", "shop", 30).await;
     assert_eq!(member.join().await.unwrap().len(), 2);
     let group = || Settled { group: "shop".to_owned(), ..Settled::default() };
+    settled::fetch(&cluster, "a", &[0, 1]).await;
     cluster.settled(&Settled { members: Some(1), ..group() }).await.unwrap();
     assert_eq!(member.heartbeat().await.unwrap(), Standing::Stable);
     cluster.rebalance("shop").await.unwrap();
     assert_eq!(member.heartbeat().await.unwrap(), Standing::Rejoin);
     member.join().await.unwrap();
+    settled::fetch(&cluster, "a", &[0, 1]).await;
     cluster.settled(&Settled { members: Some(1), lag: Some(0), ..group() }).await.unwrap();
     let short = cluster.later_for_client(Duration::from_secs(29), "a").await.unwrap_err();
     assert!(short.to_string().contains("30s"), "{short}");
@@ -373,6 +379,7 @@ async fn later_a_compacted_topic_has_the_last_record_of_each_key() {
         let records = [(&b"tea"[..], price.as_bytes()), (b"rice", price.as_bytes())];
         cluster.produce("prices", 0, &records).await.unwrap();
     }
+    assert!(cluster.later(DAY, "pirces").await.is_err(), "there is no such topic");
     cluster.later(DAY, "prices").await.unwrap();
     assert_eq!(cluster.records("prices").await.unwrap().len(), 6, "its segment is young");
     cluster.later(8 * DAY, "prices").await.unwrap();

@@ -1,0 +1,189 @@
+//! The `settled` control: waits until a group's members have their partitions and are reading them.
+//!
+//! Owns: the conditions for every kind of group, and how long each is waited for. Never: joins a group.
+//! Invariant: when it returns without a warning, the group reads every record that is produced afterwards.
+
+mod lag;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_client::Client;
+use ottla_client::error::ClientError;
+use ottla_client::groups::{self, GroupView};
+use ottla_client::offsets::Partition;
+use ottla_client::shares::{self, SHARE};
+use ottla_faults::Faults;
+use ottla_protocol::error_code::ErrorCode;
+
+use crate::controls::{ControlError, LOOK_EVERY, connect, refused};
+
+/// How long a member that has its partitions gets to fetch them. A test may pause its consumer on purpose, so
+/// the control then returns with a warning, sooner than the 5 s after which Jest and Vitest end a test.
+const FETCH_GRACE: Duration = Duration::from_secs(3);
+/// The same for a stable group without any partition, which may get them with a later heartbeat.
+const ASSIGNMENT_GRACE: Duration = Duration::from_secs(10);
+/// Listing the other groups needs every broker. A killed or frozen one must not keep this group unsettled.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What is expected of a group.
+#[derive(Clone, Debug, Default)]
+pub struct Settled {
+    pub group: String,
+    /// Exactly so many members; at least one where it is left open.
+    pub members: Option<usize>,
+    /// At most so many records that are not committed, of every partition; 0 is read to the end.
+    pub lag: Option<i64>,
+}
+
+/// A group that has the expected members and lag.
+#[derive(Debug)]
+pub struct Outcome {
+    pub view: GroupView,
+    /// Why the group may miss records that are produced next.
+    pub warning: Option<String>,
+}
+
+/// The result of one check of a group.
+enum Progress {
+    /// State, members or lag are not as expected, for this reason.
+    Unsettled(String),
+    /// They are as expected, but some consumer is not reading yet.
+    NotReading {
+        view: GroupView,
+        reason: String,
+        grace: Duration,
+    },
+    Settled(GroupView),
+}
+
+/// Waits until a group's members have their partitions and fetch them, and for its lag if that is asked for.
+///
+/// # Errors
+/// What the group is like instead, after `within`.
+pub async fn wait(
+    bootstrap: &str,
+    faults: &Faults,
+    wanted: &Settled,
+    within: Duration,
+) -> Result<Outcome, ControlError> {
+    faults.begin();
+    let client = connect(bootstrap).await?;
+    let (group, end) = (&wanted.group, Instant::now() + within);
+    // The grace period starts again whenever the reason changes.
+    let mut stalled: Option<(String, Instant)> = None;
+    loop {
+        let progress = match check(&client, faults, wanted).await {
+            Ok(progress) => progress,
+            Err(ClientError::Refused { code: ErrorCode::GroupIdNotFound, .. }) => {
+                Progress::Unsettled("it does not exist".to_owned())
+            }
+            Err(error) if error.retriable() => Progress::Unsettled(error.to_string()),
+            Err(error) => return Err(error.into()),
+        };
+        let now = Instant::now();
+        match progress {
+            Progress::Settled(view) => return Ok(Outcome { view, warning: None }),
+            Progress::Unsettled(reason) if now >= end => {
+                return Err(refused(format!("group {group} is not settled: {reason}")));
+            }
+            Progress::Unsettled(_) => stalled = None,
+            Progress::NotReading { view, reason, grace } => {
+                let same = stalled.take().filter(|(before, _)| *before == reason);
+                let since = same.map_or(now, |(_, since)| since);
+                if now >= end.min(since + grace) {
+                    let warning = format!("group {group} may miss records sent now: {reason}");
+                    return Ok(Outcome { view, warning: Some(warning) });
+                }
+                stalled = Some((reason, since));
+            }
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+async fn check(
+    client: &Arc<Client>,
+    faults: &Faults,
+    wanted: &Settled,
+) -> Result<Progress, ClientError> {
+    let view = groups::describe(client, &wanted.group).await?;
+    let members = view.members.len();
+    if view.state != "Stable" || wanted.members.map_or(members == 0, |wanted| wanted != members) {
+        return Ok(Progress::Unsettled(format!("{} with {members} members", view.state)));
+    }
+    if assignments(&view).next().is_none() {
+        let reason = "no member has a partition. Check that the subscribed topics exist".to_owned();
+        return Ok(Progress::NotReading { view, reason, grace: ASSIGNMENT_GRACE });
+    }
+    if let Some(most) = wanted.lag
+        && let Some(reason) = lag::above(client, &view, most).await?
+    {
+        return Ok(Progress::Unsettled(reason));
+    }
+    Ok(match not_fetched(client, faults, &view).await? {
+        Some(what) => {
+            let reason = format!("{what}. Is the consumer paused, or not being polled?");
+            Progress::NotReading { view, reason, grace: FETCH_GRACE }
+        }
+        None => Progress::Settled(view),
+    })
+}
+
+/// Each assigned partition, with the client id of its member.
+fn assignments(view: &GroupView) -> impl Iterator<Item = (&str, &Partition)> {
+    view.members.iter().flat_map(|member| {
+        member.partitions.iter().map(|partition| (member.client_id.as_str(), partition))
+    })
+}
+
+/// Names the first assigned partition for which the group has not chosen a start offset yet.
+async fn not_fetched(
+    client: &Client,
+    faults: &Faults,
+    view: &GroupView,
+) -> Result<Option<String>, ClientError> {
+    let describe = |(id, (topic, index)): (&str, &Partition)| {
+        format!("client {id} has not fetched {topic}-{index} since it was assigned")
+    };
+    if view.kind == SHARE {
+        // The broker chooses the start offset at the first ShareFetch of any member.
+        let started = shares::places(client, &view.id).await?;
+        return Ok(assignments(view).find(|(_, of)| !started.contains_key(*of)).map(describe));
+    }
+    let readers = faults.readers(&view.id);
+    let count = |(id, (topic, index)): (&str, &Partition)| readers.count(id, topic, *index);
+    if let Some(unread) = assignments(view).find(|assigned| count(*assigned) == 0) {
+        return Ok(Some(describe(unread)));
+    }
+    // Consumers of other groups often have the same client id, the default of their library.
+    let others = tokio::time::timeout(LIST_TIMEOUT, other_groups(client, &view.id)).await;
+    let others = others.ok().and_then(Result::ok).unwrap_or_default();
+    Ok(assignments(view).find_map(|assigned| {
+        let has_it = |other: &&GroupView| assignments(other).any(|of| of == assigned);
+        let also: Vec<&str> = others.iter().filter(has_it).map(|of| of.id.as_str()).collect();
+        let (id, (topic, index)) = assigned;
+        (count(assigned) <= also.len()).then(|| {
+            let also = also.join(", ");
+            format!(
+                "a consumer with client id {id}, here or in {also}, has not fetched {topic}-{index}"
+            )
+        })
+    }))
+}
+
+/// The other groups whose members send Fetch requests.
+async fn other_groups(client: &Client, group: &str) -> Result<Vec<GroupView>, ClientError> {
+    let mut others = Vec::new();
+    for listed in groups::list(client).await? {
+        if listed.id == group || listed.kind == SHARE || listed.state == "Empty" {
+            continue;
+        }
+        match groups::describe(client, &listed.id).await {
+            Ok(view) => others.push(view),
+            Err(ClientError::Refused { code: ErrorCode::GroupIdNotFound, .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(others)
+}
