@@ -109,7 +109,7 @@ def maven(binaries, version, work, out):
         named = f"{digest(binary)} {binary.stat().st_size}"
         publish(programs[-1], about, [(f"{folder}/ottla", binary.read_bytes()), (f"{folder}/digest", named)])
     classes = work / "target/classes"
-    entries = [(str(file.relative_to(classes)), file.read_bytes()) for file in sorted(classes.rglob("*.class"))]
+    entries = [(str(file.relative_to(classes)), file.read_bytes()) for file in sorted(classes.rglob("*")) if file.is_file()]
     publish("ottla", "Kafka-compatible brokers for tests", [("META-INF/LICENSE", (HERE.parent / "LICENSE").read_bytes()), *entries], programs)
     return repository
 

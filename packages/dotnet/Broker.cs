@@ -95,12 +95,17 @@ public sealed class Broker : IAsyncDisposable
         return answer.List("requests", SeenRequest.Of);
     }
 
-    /// <summary>Waits until a group's members have their partitions; with <c>lag: 0</c> until these are read to the end.</summary>
+    /// <summary>Waits until a group's members have their partitions and fetch them; with <c>lag: 0</c> until these are read to the end.</summary>
+    /// <remarks>Warns on <see cref="Console.Error"/> if a member does not fetch.</remarks>
     public async Task<IReadOnlyList<Member>> SettledAsync(
         string group, int? members = null, long? lag = null, TimeSpan? within = null, CancellationToken cancellationToken = default)
     {
         JsonObject asked = new() { ["group"] = group, ["members"] = members, ["lag"] = lag, ["within"] = Json.Span(within) };
         var answer = await channel.AskAsync("settled", asked, cancellationToken).ConfigureAwait(false);
+        if (answer.TryGetProperty("warning", out var warning) && warning.GetString() is { } text)
+        {
+            await Console.Error.WriteLineAsync($"ottla: {text}").ConfigureAwait(false);
+        }
         return answer.List("members", Member.Of);
     }
 
@@ -136,7 +141,7 @@ public sealed class Broker : IAsyncDisposable
     public Task LoadAsync(string name = "", CancellationToken cancellationToken = default) =>
         channel.AskAsync("load", new() { ["name"] = name }, cancellationToken);
 
-    /// <summary>Removes all faults: for the end of each of the tests that share a broker.</summary>
+    /// <summary>Removes all faults and forgets the requests seen: for the end of each of the tests that share a broker.</summary>
     /// <exception cref="OttlaException">A fault was never hit, so its test has not tested it.</exception>
     public Task EndTestAsync(CancellationToken cancellationToken = default) => EndTestAsync(null, cancellationToken);
 

@@ -92,7 +92,7 @@ func Start(t testing.TB, options ...Option) *Broker {
 		t.Fatal(err)
 	}
 	broker := &Broker{addresses.Bootstrap, addresses.HTTP, addresses.Control, t}
-	t.Cleanup(broker.endTest)
+	t.Cleanup(broker.EndTest)
 	return broker
 }
 
@@ -153,7 +153,7 @@ type parameters map[string]any
 func (b *Broker) Fault(fault Fault) *FaultHandle {
 	b.t.Helper()
 	asked := parameters{
-		"skip": fault.Skip, "delay": fault.Delay.Milliseconds(), "hold": fault.Hold,
+		"skip": fault.Skip, "delay": b.milliseconds("Delay", fault.Delay), "hold": fault.Hold,
 		"disconnect": fault.Disconnect, "silence": fault.Silence, "after": fault.After,
 	}
 	which := Which{fault.API, fault.Topic, fault.Partition, fault.Group, fault.Transaction, fault.Client, fault.Broker}
@@ -163,12 +163,21 @@ func (b *Broker) Fault(fault Fault) *FaultHandle {
 	}
 	if fault.Times == Always {
 		asked["times"] = "any"
-	} else if fault.Times > 0 {
+	} else if fault.Times != 0 {
 		asked["times"] = fault.Times
 	}
 	var made struct{ Fault int }
 	b.ask("fault", asked, &made)
 	return &FaultHandle{b, made.Fault}
+}
+
+// milliseconds refuses a bare number such as 2, which Go takes for nanoseconds and the broker for no time at all.
+func (b *Broker) milliseconds(name string, span time.Duration) int64 {
+	b.t.Helper()
+	if span > 0 && span < time.Millisecond {
+		b.t.Fatalf("%s is %v, less than a millisecond: multiply it by a unit such as time.Second", name, span)
+	}
+	return span.Milliseconds()
 }
 
 func (p parameters) add(which Which) {
@@ -283,7 +292,7 @@ type Settled struct {
 	ReadToEnd bool
 }
 
-// Settled waits until a group's members have their partitions.
+// Settled waits until a group's members have their partitions and fetch them. It logs a warning if one does not fetch.
 func (b *Broker) Settled(group string, expected ...Settled) {
 	b.t.Helper()
 	asked := parameters{"group": group}
@@ -295,7 +304,11 @@ func (b *Broker) Settled(group string, expected ...Settled) {
 			asked["lag"] = 0
 		}
 	}
-	b.ask("settled", asked, nil)
+	var answer struct{ Warning string }
+	b.ask("settled", asked, &answer)
+	if answer.Warning != "" {
+		b.t.Log("ottla:", answer.Warning)
+	}
 }
 
 // Rebalance begins one now.
@@ -313,7 +326,7 @@ func (b *Broker) Lead(topic string, partition, broker int) {
 // Later does now what is due after so long, for the one Topic, Client or Transaction. The clock stays.
 func (b *Broker) Later(span time.Duration, of Which) {
 	b.t.Helper()
-	asked := parameters{"span": span.Milliseconds()}
+	asked := parameters{"span": b.milliseconds("span", span)}
 	asked.add(of)
 	b.ask("later", asked, nil)
 }
@@ -373,8 +386,9 @@ func (b *Broker) Topic(name string, partitions int, settings ...map[string]strin
 	return name
 }
 
-// endTest fails a test of which a fault was never hit: it has not tested it.
-func (b *Broker) endTest() {
+// EndTest removes all faults, starts Seen anew, and fails the test if a fault was never hit.
+// It runs when the test ends; call it yourself between subtests that share a broker.
+func (b *Broker) EndTest() {
 	var answer struct {
 		NeverHit []string `json:"never_hit"`
 	}

@@ -99,7 +99,7 @@ export interface Controls {
   fault(fault: FaultOptions): Promise<Fault>;
   /** The requests so far; with `wait`, once so many are answered. */
   seen(which?: Which & { wait?: number; within?: Span }): Promise<SeenRequest[]>;
-  /** Waits until a group's members have their partitions; with `lag: 0` until these are read to the end. */
+  /** Waits until a group's members have their partitions and fetch them (or warns); with `lag: 0` until these are read to the end. */
   settled(
     group: string,
     expected?: { members?: number; lag?: number; within?: Span },
@@ -121,7 +121,7 @@ export interface Controls {
     name: string,
     options?: { partitions?: number; replicas?: number; settings?: Record<string, string | number | boolean> },
   ): Promise<string>;
-  /** Removes all faults, and rejects where one was never hit. The helpers for test runners call it. */
+  /** Removes all faults and starts `seen` anew; rejects if a fault was never hit. The helpers for test runners call it. */
   endTest(): Promise<void>;
 }
 
@@ -132,8 +132,9 @@ export interface Broker extends Controls {
   brokers: string[];
   /** Serves `/metrics`. */
   http: string;
+  /** Warns if a fault was never hit. */
   stop(): Promise<void>;
-  /** `await using broker = await start()` stops it at the end of the block. */
+  /** `await using broker = await start()` stops it at the end of the block, which fails if a fault was never hit. */
   [Symbol.asyncDispose](): Promise<void>;
 }
 

@@ -18,6 +18,7 @@ function ask(channel, name, parameters) {
       let text = '';
       for await (const part of response.setEncoding('utf8')) text += part;
       const answer = JSON.parse(text);
+      if (answer.warning) process.emitWarning(answer.warning, 'OttlaWarning');
       if ('error' in answer) reject(new Error(answer.error));
       else resolve(answer);
     };
@@ -77,13 +78,22 @@ async function start({ settings = {}, brokers = 1 } = {}) {
   // It ends with this process, which must not wait for it.
   for (const handle of [child, child.stdin, child.stdout]) handle.unref();
 
-  async function stop() {
+  const api = controls(control);
+
+  /** Ends the test and the broker; rejects if a fault was never hit. @returns {Promise<void>} */
+  async function dispose() {
     child.ref();
-    // At once: there is nothing to keep.
-    child.kill('SIGKILL');
-    await ended;
+    try {
+      if (child.exitCode === null && child.signalCode === null) await api.endTest();
+    } finally {
+      // At once: there is nothing to keep.
+      child.kill('SIGKILL');
+      await ended;
+    }
   }
-  return { bootstrap, brokers: bootstrap.split(','), http, stop, [Symbol.asyncDispose]: stop, ...controls(control) };
+  // It often stands in a `finally`, where a rejection would hide the test's own error.
+  const stop = () => dispose().catch((error) => process.emitWarning(error.message, 'OttlaWarning'));
+  return { bootstrap, brokers: bootstrap.split(','), http, stop, [Symbol.asyncDispose]: dispose, ...api };
 }
 
 module.exports = { start };

@@ -1,4 +1,4 @@
 'use strict';
-// For Jest, whose hooks are globals.
+// For Jest. With `injectGlobals: false` its hooks come from a module that Jest itself provides.
 
-module.exports = require('./hooks')({ beforeAll, afterEach, afterAll });
+module.exports = require('./hooks')(typeof beforeAll === 'function' ? { beforeAll, afterEach, afterAll } : require('@jest/globals'));

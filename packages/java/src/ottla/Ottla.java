@@ -113,7 +113,7 @@ public final class Ottla implements AutoCloseable {
     return SeenRequest.all(ask("seen", asked));
   }
 
-  /** Waits until a group's members have their partitions. */
+  /** Waits until a group's members have their partitions and fetch them; warns on stderr if one does not fetch. */
   public void settled(String group) {
     ask("settled", Map.of("group", group));
   }
@@ -196,7 +196,7 @@ public final class Ottla implements AutoCloseable {
     return name;
   }
 
-  /** Removes all faults; one that was never hit is an error, since its test has not tested it. */
+  /** Removes all faults and starts {@link #seen} anew. A fault that was never hit is an error. */
   public void endTest() {
     var neverHit = (List<?>) ask("end", Map.of()).get("never_hit");
     if (!neverHit.isEmpty()) {
@@ -204,9 +204,19 @@ public final class Ottla implements AutoCloseable {
     }
   }
 
-  /** Ends it at once: there is nothing to keep. */
+  /** Ends the test as {@link #endTest()} does, and the broker at once. */
   @Override
   public void close() {
+    try {
+      if (process.isAlive()) {
+        endTest();
+      }
+    } finally {
+      kill();
+    }
+  }
+
+  private void kill() {
     process.destroyForcibly();
     try {
       process.waitFor();
@@ -228,6 +238,9 @@ public final class Ottla implements AutoCloseable {
         var answer = Json.object(new String(body.readAllBytes(), StandardCharsets.UTF_8));
         if (refused) {
           throw new AssertionError(answer.get("error"));
+        }
+        if (answer.get("warning") != null) {
+          System.err.println("ottla: " + answer.get("warning"));
         }
         return answer;
       }

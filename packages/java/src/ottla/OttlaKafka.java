@@ -6,9 +6,11 @@ import java.lang.annotation.Inherited;
 import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
-import java.util.Map;
+import java.lang.reflect.Method;
+import java.util.Optional;
 import org.junit.jupiter.api.extension.AfterEachCallback;
 import org.junit.jupiter.api.extension.BeforeAllCallback;
+import org.junit.jupiter.api.extension.BeforeEachCallback;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ParameterContext;
@@ -18,8 +20,9 @@ import org.junit.platform.commons.support.AnnotationSupport;
 /**
  * Stands in Spring tests where {@code @EmbeddedKafka} stood, with the parameters of the same names.
  *
- * <p>It sets {@code spring.kafka.bootstrap-servers} and {@code spring.embedded.kafka.brokers}. One broker serves all
- * tests of a JVM, because Spring keeps contexts, with its address, from class to class.
+ * <p>It sets {@code spring.kafka.bootstrap-servers} and {@code spring.embedded.kafka.brokers}. With spring-kafka-test on
+ * the class path there is also an {@code EmbeddedKafkaBroker} bean. Classes share a broker and its records, unless they
+ * differ in {@code count}, in {@code brokerProperties}, or in the partitions of a topic.
  */
 @Documented
 @Inherited
@@ -43,49 +46,57 @@ public @interface OttlaKafka {
   String bootstrapServersProperty() default "spring.kafka.bootstrap-servers";
 
   /** What {@link OttlaKafka} does. */
-  final class Extension implements BeforeAllCallback, AfterEachCallback, ParameterResolver {
-    private static Ottla.Options options;
-    private static Ottla shared;
+  final class Extension implements BeforeAllCallback, BeforeEachCallback, AfterEachCallback, ParameterResolver {
+    static final String EMBEDDED_BROKER = "org.springframework.kafka.test.EmbeddedKafkaBroker";
 
     @Override
     public void beforeAll(ExtensionContext context) {
-      var wanted = AnnotationSupport.findAnnotation(context.getRequiredTestClass(), OttlaKafka.class).orElseThrow();
-      var broker = shared(wanted);
-      for (var name : wanted.topics()) {
-        broker.ask("topic", Map.of("name", name, "partitions", wanted.partitions(), "keep", true));
-      }
-      System.setProperty("spring.embedded.kafka.brokers", broker.bootstrap());
-      System.setProperty(wanted.bootstrapServersProperty(), broker.bootstrap());
+      // An earlier class may have deleted a topic.
+      select(context).createTopics(annotation(context));
     }
 
-    private static synchronized Ottla shared(OttlaKafka wanted) {
-      var asked = new Ottla.Options().brokers(wanted.count());
-      for (var property : wanted.brokerProperties()) {
-        var parts = property.split("=", 2);
-        asked.setting(parts[0].strip(), parts.length > 1 ? parts[1].strip() : "");
+    /** A nested class with another broker may have run since {@link #beforeAll}. */
+    @Override
+    public void beforeEach(ExtensionContext context) {
+      select(context);
+    }
+
+    /** Points the system properties to the broker of this class. */
+    private static SharedBroker select(ExtensionContext context) {
+      var annotation = annotation(context);
+      var broker = SharedBroker.of(annotation);
+      System.getProperties().putAll(broker.properties(annotation.bootstrapServersProperty()));
+      return broker;
+    }
+
+    /** The annotation of the test class, or of the nearest class around it. */
+    private static OttlaKafka annotation(ExtensionContext context) {
+      for (var level = Optional.of(context); level.isPresent(); level = level.get().getParent()) {
+        var found = AnnotationSupport.findAnnotation(level.get().getTestClass(), OttlaKafka.class);
+        if (found.isPresent()) {
+          return found.get();
+        }
       }
-      if (shared == null) {
-        options = asked;
-        shared = Ottla.start(asked);
-      } else if (!options.equals(asked)) {
-        throw new IllegalStateException("one broker serves all tests of a JVM: give each @OttlaKafka the same count and brokerProperties");
-      }
-      return shared;
+      throw new IllegalStateException(context.getDisplayName() + " has no @OttlaKafka, nor has a class around it");
     }
 
     @Override
     public void afterEach(ExtensionContext context) {
-      shared.endTest();
+      SharedBroker.of(annotation(context)).ottla.endTest();
     }
 
     @Override
     public boolean supportsParameter(ParameterContext parameter, ExtensionContext context) {
-      return parameter.getParameter().getType() == Ottla.class;
+      var declared = parameter.getParameter();
+      // Spring resolves the parameters of constructors and those with @Autowired.
+      var isLeftToUs = declared.getDeclaringExecutable() instanceof Method && declared.getAnnotations().length == 0;
+      return declared.getType() == Ottla.class || isLeftToUs && declared.getType().getName().equals(EMBEDDED_BROKER);
     }
 
     @Override
     public Object resolveParameter(ParameterContext parameter, ExtensionContext context) {
-      return shared;
+      var broker = SharedBroker.of(annotation(context));
+      return parameter.getParameter().getType() == Ottla.class ? broker.ottla : EmbeddedBroker.of(broker);
     }
   }
 }

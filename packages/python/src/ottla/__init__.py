@@ -13,6 +13,8 @@ import os
 import shutil
 import subprocess
 import unittest
+import warnings
+from contextlib import suppress
 from datetime import timedelta
 from http.client import HTTPConnection
 from importlib import metadata
@@ -47,7 +49,7 @@ class ControlError(AssertionError):
 
 
 class Fault:
-    """Requests that go wrong; `with` it, they do so until the end of the block."""
+    """Requests that go wrong; `with` it, they do so until the end of the block, which fails if there was none."""
 
     def __init__(self, broker: Broker, number: int) -> None:
         self._broker, self._number = broker, number
@@ -71,8 +73,12 @@ class Fault:
     def __enter__(self) -> Fault:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.remove()
+    def __exit__(self, kind: object, *_: object) -> None:
+        never_hit = self._broker._ask("remove", fault=self._number).get("never_hit")
+        if never_hit and kind is None:
+            # Reading the hits keeps the end of the test from reporting the fault a second time.
+            self._broker._ask("hits", fault=self._number)
+            raise ControlError(f"never hit: {never_hit[0]}")
 
 
 class Node:
@@ -127,14 +133,23 @@ class Broker:
         assert self._process.stdout is not None
         ready = self._process.stdout.readline()
         if not ready:
-            self.stop()
+            self._kill()
             raise RuntimeError("the broker did not start; it says why on stderr")
         addresses = json.loads(ready)
         self.bootstrap, self.http = addresses["bootstrap"], addresses["http"]
         self._control = urlsplit(addresses["control"])
 
     def stop(self) -> None:
-        """Ends it at once: there is nothing to keep."""
+        """Ends it at once, with a warning if a fault was never hit."""
+        never_hit = []
+        with suppress(OSError):
+            if self._process.poll() is None:
+                never_hit = self._ask("end")["never_hit"]
+        self._kill()
+        if never_hit:
+            warnings.warn(f"never hit: {'; '.join(never_hit)}", stacklevel=2)
+
+    def _kill(self) -> None:
         self._process.kill()
         # Also closes the pipes.
         self._process.communicate()
@@ -194,7 +209,9 @@ class Broker:
     def settled(
         self, group: str, members: int | None = None, lag: int | None = None, within: Span | None = None
     ) -> list[dict[str, Any]]:
-        """Waits until a group's members have their partitions; with `lag=0` until these are read to the end."""
+        """Waits until a group's members have their partitions and fetch them; with `lag=0` until these are read to the end.
+
+        Warns if a member does not fetch."""
         return self._ask("settled", group=group, members=members, lag=lag, within=within)["members"]
 
     def rebalance(self, group: str) -> None:
@@ -225,11 +242,14 @@ class Broker:
         self._ask("load", name=name)
 
     def end_test(self) -> None:
-        """Removes all faults; one that was never hit is an error, since its test has not tested it."""
+        """Removes all faults and starts `seen` anew. A fault that was never hit is an error."""
         if never_hit := self._ask("end")["never_hit"]:
             raise ControlError(f"never hit: {'; '.join(never_hit)}")
 
     def _ask(self, control: str, **parameters: object) -> Any:
+        for name in ("delay", "within", "span"):
+            if isinstance(value := parameters.get(name), (int, float)):
+                raise TypeError(f'{name}={value} has no unit: write "{value}s", "{value}ms" or a timedelta')
         assert self._control.hostname is not None
         connection = HTTPConnection(self._control.hostname, self._control.port)
         try:
@@ -241,6 +261,8 @@ class Broker:
             connection.close()
         if "error" in answer:
             raise ControlError(answer["error"])
+        if answer.get("warning"):
+            warnings.warn(answer["warning"], stacklevel=3)
         return answer
 
     def __enter__(self) -> Broker:
@@ -251,7 +273,7 @@ class Broker:
             if kind is None and self._process.poll() is None:
                 self.end_test()
         finally:
-            self.stop()
+            self._kill()
 
 
 class TestCase(unittest.TestCase):

@@ -33,8 +33,9 @@ static class Lifetime
     {
         var broker = await Broker.StartAsync();
         await broker.FaultAsync(new() { Api = "Produce", Disconnect = true });
+        await (await broker.FaultAsync(new() { Api = "Fetch", Silence = true })).RemoveAsync();
         var told = await Throws<OttlaException>(async () => await broker.DisposeAsync());
-        Contains("never hit", told.Message);
+        Contains("never hit: Produce: disconnect; Fetch: silence", told.Message);
         // What the tests beside this one throw is not told.
         Equal(null, told.InnerException);
         await broker.DisposeAsync();
