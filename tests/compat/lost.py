@@ -6,6 +6,7 @@ import json, os, shutil, signal, subprocess, sys, time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "evidence"))
+import payload
 from kit import Three
 
 SETTINGS = {"remote.log.storage.system.enable": "true", "remote.log.manager.task.interval.ms": 200, "log.retention.check.interval.ms": 200,
@@ -50,6 +51,7 @@ class Cluster:
         found = {}
         for line in self.run("consume old -o start -e -f %p\\t%o\\t%k\\t%v\\n").stdout.splitlines():
             partition, offset, *record = line.split("\t")
+            assert payload.check("old", int(partition), record[1].encode()) == int(record[0]), line[:80]
             found.setdefault(int(partition), []).append((int(offset), *record))
         return {partition: sorted(records) for partition, records in found.items()}
 
@@ -59,7 +61,9 @@ class Cluster:
 
 
 def fill(cluster, first, count):
-    cluster.run("produce old -k :", "".join(f"{number}:{'x' * 1000}\n" for number in range(first, first + count)))
+    for partition in range(3):
+        numbers = range(first + partition, first + count, 3)
+        cluster.run(f"produce old -p {partition} -k :", "".join(f"{n}:{payload.value('old', partition, n, 1000).decode()}\n" for n in numbers))
 
 
 def settle(folder):

@@ -3,6 +3,11 @@
 Owns: namespaces and their links, the brokers' processes, faults from a seed. Never: starts a client, or judges what one saw.
 """
 import json, os, shlex, signal, subprocess, sys, time
+from pathlib import Path
+
+# The scripts in clients/ import tests/compat/payload.py.
+os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(Path(__file__).resolve().parent.parent / "compat"), os.environ.get("PYTHONPATH")]))
+
 
 class Network:
     """Namespaces n1..n3 on a bridge, or 127.0.0.1 where that is asked for."""

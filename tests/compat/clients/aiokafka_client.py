@@ -2,7 +2,7 @@
 import asyncio, sys, time
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient
-from check import run, same, unique
+from check import payloads, run, same, unique
 
 try:
     from aiokafka.admin import NewPartitions, NewTopic
@@ -53,16 +53,16 @@ async def read(consumer, count):
     return got
 
 
-def values(n):
-    return [b"v%d" % i for i in range(n)]
+def values(topic: str, n: int, prefix: str = "v") -> list[bytes]:
+    return [value.encode() for value in payloads(topic, n, prefix)]
 
 
 async def produce_consume():
     topic = await new_topic("aio-plain")
-    await fill(topic, values(500))
+    await fill(topic, values(topic, 500))
     consumer = await member(unique("g"), topic)
     got = await read(consumer, 500)
-    same([r.value for r in got], values(500), "values")
+    same([r.value for r in got], values(topic, 500), "values")
     same((got[0].key, list(got[0].headers)), (b"k", [("h", b"\x00\xff")]), "key and headers")
     await consumer.stop()
 
@@ -86,13 +86,13 @@ async def rebalance():
 
 async def commits():
     topic, group = await new_topic("aio-commits"), unique("g")
-    await fill(topic, values(100))
+    await fill(topic, values(topic, 100))
     consumer = await member(group, topic)
     await read(consumer, 100)
     await consumer.commit({TopicPartition(topic, 0): (60, "note")})
     await consumer.stop()
     consumer = await member(group, topic)
-    same((await read(consumer, 40))[0].value, b"v60", "first after the commit")
+    same((await read(consumer, 40))[0].value, values(topic, 100)[60], "first after the commit")
     same(await consumer.committed(TopicPartition(topic, 0)), 60, "committed")
     await consumer.stop()
 

@@ -10,6 +10,11 @@ def unique(prefix):
     return f"{prefix}-{uuid.uuid4().hex[:10]}"
 
 
+def payloads(topic: str, count: int, prefix: str = "v") -> list[str]:
+    """Values of one size that name their topic and their sequence, for a case that writes to one partition."""
+    return [f"@{topic}/{prefix}{sequence:05}/" for sequence in range(count)]
+
+
 def same(got, want, what="value"):
     assert got == want, f"{what}: got {str(got)[:300]!r}, expected {str(want)[:300]!r}"
 

@@ -2,7 +2,7 @@
 import sys, time
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewPartitions, NewTopic
-from check import restart_broker, run, same, unique
+from check import payloads, restart_broker, run, same, unique
 
 BOOTSTRAP = sys.argv[1]
 LIMIT = 60
@@ -47,17 +47,17 @@ def read(c, count):
     return got
 
 
-def values(n, prefix="v"):
-    return [f"{prefix}{i}".encode() for i in range(n)]
+def values(topic: str, n: int, prefix: str = "v") -> list[bytes]:
+    return [value.encode() for value in payloads(topic, n, prefix)]
 
 
 def produce_consume():
     topic = new_topic("cc-plain", 3)
-    send(producer(), topic, values(1000), partition=1, key=b"k", headers=[("h", b"\x00\xff"), ("h", None)])
+    send(producer(), topic, values(topic, 1000), partition=1, key=b"k", headers=[("h", b"\x00\xff"), ("h", None)])
     c = consumer(unique("g"))
     c.subscribe([topic])
     got = read(c, 1000)
-    same([m.value() for m in got], values(1000), "values")
+    same([m.value() for m in got], values(topic, 1000), "values")
     same([m.offset() for m in got], list(range(1000)), "offsets")
     same({m.key() for m in got}, {b"k"}, "keys")
     same(got[0].headers(), [("h", b"\x00\xff"), ("h", None)], "headers")
@@ -67,19 +67,19 @@ def produce_consume():
 def codecs():
     for codec in ("none", "gzip", "snappy", "lz4", "zstd"):
         topic = new_topic(f"cc-{codec}")
-        send(producer(**{"compression.type": codec, "linger.ms": 20}), topic, values(500, codec * 20))
+        send(producer(**{"compression.type": codec, "linger.ms": 20}), topic, values(topic, 500, codec * 20))
         c = consumer(unique("g"))
         c.assign([TopicPartition(topic, 0, 0)])
-        same([m.value() for m in read(c, 500)], values(500, codec * 20), codec)
+        same([m.value() for m in read(c, 500)], values(topic, 500, codec * 20), codec)
         c.close()
 
 
 def idempotent():
     topic = new_topic("cc-idempotent")
-    send(producer(**{"enable.idempotence": True, "linger.ms": 0}), topic, values(2000))
+    send(producer(**{"enable.idempotence": True, "linger.ms": 0}), topic, values(topic, 2000))
     c = consumer(unique("g"))
     c.assign([TopicPartition(topic, 0, 0)])
-    same([m.value() for m in read(c, 2000)], values(2000), "values")
+    same([m.value() for m in read(c, 2000)], values(topic, 2000), "values")
     c.close()
 
 
@@ -137,8 +137,8 @@ def consumer_protocol():
                 "group.protocol": "consumer"}
     one, two = Consumer(settings), Consumer(settings)
     one.subscribe([topic])
-    send(producer(), topic, values(100), partition=0)
-    same([m.value() for m in read(one, 100)], values(100), "values")
+    send(producer(), topic, values(topic, 100), partition=0)
+    same([m.value() for m in read(one, 100)], values(topic, 100), "values")
     one.commit(asynchronous=False)
     two.subscribe(["^" + topic])
     deadline = time.monotonic() + LIMIT
@@ -157,13 +157,13 @@ def seek():
     topic = new_topic("cc-seek")
     for i in range(100):
         producer_time = 1_700_000_000_000 + i * 1000
-        SEEKER.produce(topic, b"%d" % i, timestamp=producer_time)
+        SEEKER.produce(topic, values(topic, 100)[i], timestamp=producer_time)
     same(SEEKER.flush(LIMIT), 0, "unsent records")
     c = consumer(unique("g"))
     c.assign([TopicPartition(topic, 0, 0)])
     same(len(read(c, 100)), 100, "records")
     c.seek(TopicPartition(topic, 0, 42))
-    same(read(c, 58)[0].value(), b"42", "after seek to 42")
+    same(read(c, 58)[0].value(), values(topic, 100)[42], "after seek to 42")
     found = c.offsets_for_times([TopicPartition(topic, 0, 1_700_000_000_000 + 69_500)], LIMIT)
     same(found[0].offset, 70, "offset for time")
     same(c.get_watermark_offsets(TopicPartition(topic, 0), LIMIT), (0, 100), "watermarks")
@@ -175,7 +175,7 @@ SEEKER = producer(**{"retries": 5})
 
 def commits():
     topic, group = new_topic("cc-commits"), unique("g")
-    send(producer(), topic, values(100))
+    send(producer(), topic, values(topic, 100))
     c = consumer(group)
     c.subscribe([topic])
     got = read(c, 100)
@@ -183,7 +183,7 @@ def commits():
     c.close()
     c = consumer(group)
     c.subscribe([topic])
-    same(read(c, 40)[0].value(), b"v60", "first after the commit")
+    same(read(c, 40)[0].value(), values(topic, 100)[60], "first after the commit")
     same(c.committed([TopicPartition(topic, 0)], LIMIT)[0].offset, 60, "committed")
     c.close()
 
@@ -213,14 +213,14 @@ def admin():
 def restart():
     topic, group = new_topic("cc-restart"), unique("g")
     p, c = producer(**{"enable.idempotence": True}), consumer(group)
-    send(p, topic, values(500))
+    send(p, topic, values(topic, 500))
     c.subscribe([topic])
     got = read(c, 500)
     c.commit(got[-1], asynchronous=False)
     restart_broker()
-    send(p, topic, values(500, "w"))
+    send(p, topic, values(topic, 500, "w"))
     more = read(c, 500)
-    same([m.value() for m in got + more], values(500) + values(500, "w"), "values")
+    same([m.value() for m in got + more], values(topic, 500) + values(topic, 500, "w"), "values")
     same([m.offset() for m in got + more], list(range(1000)), "offsets")
     c.commit(got[299], asynchronous=False)
     c.close()

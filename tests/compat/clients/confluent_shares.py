@@ -2,17 +2,27 @@
 import sys, time
 from collections import Counter
 from collections.abc import Callable
+from pathlib import Path
 
 from confluent_kafka import AcknowledgeType, Message, Producer, ShareConsumer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 from check import run, same, unique
 
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
+import payload  # noqa: E402
+
 BOOTSTRAP = sys.argv[1]
 LIMIT = 60
 
 
-def jobs(count: int, prefix: str = "job") -> list[str]:
-    return [f"{prefix}-{number}" for number in range(count)]
+def send_jobs(topic: str, partitions: int, count: int) -> list[str]:
+    """Sends payloads to all partitions in turn, and returns them."""
+    producer = Producer({"bootstrap.servers": BOOTSTRAP, "batch.num.messages": 10})
+    jobs = [payload.value(topic, number % partitions, number) for number in range(count)]
+    for number, job in enumerate(jobs):
+        producer.produce(topic, job, partition=number % partitions)
+    same(producer.flush(LIMIT), 0, "unsent records")
+    return [job.decode() for job in jobs]
 
 
 def text(record: Message) -> str:
@@ -52,6 +62,8 @@ def work(members: list[ShareConsumer], count: int, verdict: Callable[[Message], 
         for member in members:
             for record in member.poll(0.2):
                 assert record.error() is None, record.error()
+                if text(record).startswith("@"):
+                    payload.check(record.topic(), record.partition(), record.value())
                 got.append((text(record), record.delivery_count()))
                 if verdict:
                     member.acknowledge(record, verdict(record))
@@ -67,10 +79,11 @@ def nothing_is_left(topic: str, group: str) -> None:
 
 
 def queue() -> None:
-    topic, group = new_queue(3, jobs(300), {})
+    topic, group = new_queue(3, [], {})
+    jobs = send_jobs(topic, 3, 300)
     with worker(topic, group) as one, worker(topic, group) as other:
         got = work([one, other], 300, lambda _: AcknowledgeType.ACCEPT)
-    same(sorted(got), sorted((job, 1) for job in jobs(300)), "deliveries")
+    same(sorted(got), sorted((job, 1) for job in jobs), "deliveries")
     nothing_is_left(topic, group)
 
 
@@ -84,10 +97,28 @@ def deliveries() -> None:
 
 
 def implicit() -> None:
-    topic, group = new_queue(1, jobs(50), {})
+    topic, group = new_queue(1, [], {})
+    jobs = send_jobs(topic, 1, 50)
     with worker(topic, group, "implicit") as member:
-        same(work([member], 50, None), [(job, 1) for job in jobs(50)], "deliveries")
+        same(work([member], 50, None), [(job, 1) for job in jobs], "deliveries")
     nothing_is_left(topic, group)
 
 
-run({"share-queue": queue, "share-words": deliveries, "share-implicit": implicit}, sys.argv[2:])
+def several_topics() -> None:
+    """Batches of one size, above 1 KiB, in four topics: a ShareFetch response must not mix them up."""
+    first, group = new_queue(1, [], {})
+    topics = [first, *(unique("cs-jobs") for _ in range(3))]
+    admin, producer = AdminClient({"bootstrap.servers": BOOTSTRAP}), Producer({"bootstrap.servers": BOOTSTRAP})
+    for created in admin.create_topics([NewTopic(topic, 1, 1) for topic in topics[1:]]).values():
+        created.result(LIMIT)
+    with ShareConsumer({"bootstrap.servers": BOOTSTRAP, "group.id": group}) as member:
+        member.subscribe(topics)
+        for sequence in range(8):
+            values = {topic: payload.value(topic, 0, sequence, 2000) for topic in topics}
+            for topic, value in values.items():
+                producer.produce(topic, value)
+            same(producer.flush(LIMIT), 0, "unsent records")
+            same(sorted(work([member], len(topics), None)), sorted((value.decode(), 1) for value in values.values()), "deliveries")
+
+
+run({"share-topics": several_topics, "share-queue": queue, "share-words": deliveries, "share-implicit": implicit}, sys.argv[2:])

@@ -1,7 +1,7 @@
 """Kafka's own console producer, console consumer and consumer groups tool. Usage: console.py BOOTSTRAP [CASE...]
 The environment's COMPAT_JAVA is the java command line up to the class name."""
 import os, shlex, subprocess, sys
-from check import restart_broker, run, same, unique
+from check import payloads, restart_broker, run, same, unique
 
 BOOTSTRAP = sys.argv[1]
 LIMIT = 90
@@ -18,10 +18,6 @@ def tool(name, *args, stdin=""):
     return done.stdout.decode()
 
 
-def values(n, prefix="v"):
-    return [f"{prefix}{i}" for i in range(n)]
-
-
 def produce(topic, lines):
     tool("producer", "--topic", topic, stdin="\n".join(lines) + "\n")
 
@@ -33,15 +29,15 @@ def consume(topic, count, *args):
 def produce_consume():
     topic = unique("console")
     tool("topics", "--create", "--topic", topic, "--partitions", "1")
-    produce(topic, values(200))
-    same(consume(topic, 200), values(200), "records")
+    produce(topic, payloads(topic, 200))
+    same(consume(topic, 200), payloads(topic, 200), "records")
 
 
 def commits():
     topic, group = unique("console"), unique("g")
     tool("topics", "--create", "--topic", topic, "--partitions", "1")
-    produce(topic, values(100))
-    same(consume(topic, 100, "--group", group), values(100), "records")
+    produce(topic, payloads(topic, 100))
+    same(consume(topic, 100, "--group", group), payloads(topic, 100), "records")
     shown = tool("groups", "--group", group, "--describe", "--offsets").split()
     same(shown[shown.index(topic) + 1: shown.index(topic) + 4], ["0", "100", "100"], "partition, offset, end")
 
@@ -49,10 +45,10 @@ def commits():
 def restart():
     topic = unique("console")
     tool("topics", "--create", "--topic", topic, "--partitions", "1")
-    produce(topic, values(100))
+    produce(topic, payloads(topic, 100))
     restart_broker()
-    produce(topic, values(100, "w"))
-    same(consume(topic, 200), values(100) + values(100, "w"), "records")
+    produce(topic, payloads(topic, 100, "w"))
+    same(consume(topic, 200), payloads(topic, 100) + payloads(topic, 100, "w"), "records")
 
 
 run({"produce-consume": produce_consume, "commits": commits, "restart": restart}, sys.argv[2:])

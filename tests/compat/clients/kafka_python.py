@@ -3,7 +3,7 @@ import sys, threading
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, KafkaAdminClient, NewPartitions, NewTopic
 from kafka.structs import OffsetAndMetadata
-from check import run, same, unique, until
+from check import payloads, run, same, unique, until
 
 BOOTSTRAP = sys.argv[1]
 # Of 3.0.13 a shorter poll that ends while the group is joined leaves the member without partitions for good.
@@ -37,16 +37,16 @@ def read(consumer, count):
     return got
 
 
-def values(n):
-    return [b"v%d" % i for i in range(n)]
+def values(topic: str, n: int, prefix: str = "v") -> list[bytes]:
+    return [value.encode() for value in payloads(topic, n, prefix)]
 
 
 def produce_consume():
     topic = new_topic("kp-plain")
-    fill(topic, values(500))
+    fill(topic, values(topic, 500))
     consumer = member(unique("g"), topic)
     got = read(consumer, 500)
-    same([r.value for r in got], values(500), "values")
+    same([r.value for r in got], values(topic, 500), "values")
     same([(r.key, r.headers) for r in got[:1]], [(b"k", [("h", b"\x00\xff")])], "key and headers")
     consumer.close()
 
@@ -81,14 +81,14 @@ def settle(one, two):
 
 def commits():
     topic, group = new_topic("kp-commits"), unique("g")
-    fill(topic, values(100))
+    fill(topic, values(topic, 100))
     consumer = member(group, topic)
     read(consumer, 100)
     rest = [-1] * (len(OffsetAndMetadata._fields) - 2)
     consumer.commit({TopicPartition(topic, 0): OffsetAndMetadata(60, "note", *rest)})
     consumer.close()
     consumer = member(group, topic)
-    same(read(consumer, 40)[0].value, b"v60", "first after the commit")
+    same(read(consumer, 40)[0].value, values(topic, 100)[60], "first after the commit")
     same(consumer.committed(TopicPartition(topic, 0)), 60, "committed")
     consumer.close()
 

@@ -11,7 +11,8 @@ const kafka = new Kafka({ clientId: 'compat', brokers: bootstrap.split(','), log
 const answers = readline.createInterface({ input: process.stdin })[Symbol.asyncIterator]()
 
 const unique = prefix => `${prefix}-${randomUUID().slice(0, 10)}`
-const values = (n, prefix = 'v') => Array.from({ length: n }, (_, i) => `${prefix}${i}`)
+/** As `payloads` in check.py. @param {string} topic @param {number} n @returns {string[]} */
+const values = (topic, n, prefix = 'v') => Array.from({ length: n }, (_, i) => `@${topic}/${prefix}${String(i).padStart(5, '0')}/`)
 const pause = ms => new Promise(resolve => setTimeout(resolve, ms))
 
 function same(got, want, what) {
@@ -69,31 +70,31 @@ const cases = {
   'produce-consume': async () => {
     const topic = await newTopic('js-plain')
     await withProducer(p => p.send({ topic, acks: -1,
-      messages: values(1000).map(value => ({ key: 'k', value, headers: { a: 'b' } })) }))
+      messages: values(topic, 1000).map(value => ({ key: 'k', value, headers: { a: 'b' } })) }))
     const c = await follow(unique('g'), topic)
     await until(() => c.got.length >= 1000, () => c.got.length)
-    same(texts(c.got), values(1000), 'values')
-    same(c.got.map(g => Number(g.message.offset)), values(1000).map((_, i) => i), 'offsets')
+    same(texts(c.got), values(topic, 1000), 'values')
+    same(c.got.map(g => Number(g.message.offset)), values(topic, 1000).map((_, i) => i), 'offsets')
     same([c.got[0].message.key.toString(), c.got[0].message.headers.a.toString()], ['k', 'b'], 'key and header')
     await c.stop()
   },
   codecs: async () => {
     for (const compression of [CompressionTypes.None, CompressionTypes.GZIP]) {
       const topic = await newTopic('js-codec')
-      await withProducer(p => send(p, topic, values(500, 'compress me '), { compression }))
+      await withProducer(p => send(p, topic, values(topic, 500, 'compress me '), { compression }))
       const c = await follow(unique('g'), topic)
       await until(() => c.got.length >= 500, () => c.got.length)
-      same(texts(c.got), values(500, 'compress me '), `codec ${compression}`)
+      same(texts(c.got), values(topic, 500, 'compress me '), `codec ${compression}`)
       await c.stop()
     }
   },
   idempotent: async () => {
     const topic = await newTopic('js-idempotent')
-    await withProducer(async p => { for (let i = 0; i < 20; i++) await send(p, topic, values(50, `${i}-`)) },
+    await withProducer(async p => { for (let i = 0; i < 20; i++) await send(p, topic, values(topic, 50, `${i}-`)) },
       { idempotent: true, maxInFlightRequests: 1 })
     const c = await follow(unique('g'), topic)
     await until(() => c.got.length >= 1000, () => c.got.length)
-    same(texts(c.got), Array.from({ length: 20 }, (_, i) => values(50, `${i}-`)).flat(), 'values')
+    same(texts(c.got), Array.from({ length: 20 }, (_, i) => values(topic, 50, `${i}-`)).flat(), 'values')
     await c.stop()
   },
   rebalance: async () => {
@@ -111,26 +112,26 @@ const cases = {
     const topic = await newTopic('js-seek')
     const start = 1700000000000
     await withProducer(p => p.send({ topic, acks: -1,
-      messages: values(100).map((value, i) => ({ value, timestamp: String(start + i * 1000) })) }))
+      messages: values(topic, 100).map((value, i) => ({ value, timestamp: String(start + i * 1000) })) }))
     const c = await follow(unique('g'), topic)
     await until(() => c.got.length >= 100, () => c.got.length)
     c.consumer.seek({ topic, partition: 0, offset: '42' })
     await until(() => c.got.length >= 158, () => c.got.length)
-    same(texts(c.got.slice(100)), values(100).slice(42), 'after the seek')
+    same(texts(c.got.slice(100)), values(topic, 100).slice(42), 'after the seek')
     await c.stop()
     const found = await withAdmin(a => a.fetchTopicOffsetsByTimestamp(topic, start + 69500))
     same(found.map(f => f.offset), ['70'], 'offset for a time')
   },
   commits: async () => {
     const topic = await newTopic('js-commits'), group = unique('g')
-    await withProducer(p => send(p, topic, values(100)))
+    await withProducer(p => send(p, topic, values(topic, 100)))
     const first = await follow(group, topic)
     await until(() => first.got.length >= 100, () => first.got.length)
     await first.consumer.commitOffsets([{ topic, partition: 0, offset: '60', metadata: 'note' }])
     await first.stop()
     const second = await follow(group, topic)
     await until(() => second.got.length >= 40, () => second.got.length)
-    same(texts(second.got), values(100).slice(60), 'after the commit')
+    same(texts(second.got), values(topic, 100).slice(60), 'after the commit')
     await second.stop()
     const offsets = await withAdmin(a => a.fetchOffsets({ groupId: group, topics: [topic] }))
     same(offsets[0].partitions.map(p => [p.offset, p.metadata]), [['60', 'note']], 'committed')
@@ -156,12 +157,12 @@ const cases = {
   restart: async () => {
     const topic = await newTopic('js-restart'), group = unique('g')
     await withProducer(async p => {
-      await send(p, topic, values(500))
+      await send(p, topic, values(topic, 500))
       const c = await follow(group, topic)
       await until(() => c.got.length >= 500, () => c.got.length)
       await c.consumer.commitOffsets([{ topic, partition: 0, offset: '500' }])
       await restartBroker()
-      await send(p, topic, values(500, 'w'))
+      await send(p, topic, values(topic, 500, 'w'))
       await until(() => c.got.length >= 1000, () => c.got.length)
       same(texts(c.got), [...values(500), ...values(500, 'w')], 'values')
       await c.stop()

@@ -1,6 +1,6 @@
 """The scripted kcat. Usage: kcat.py BOOTSTRAP [CASE...]"""
 import json, re, subprocess, sys, threading, time
-from check import restart_broker, run, same, unique
+from check import payloads, restart_broker, run, same, unique
 
 BOOTSTRAP = sys.argv[1]
 LIMIT = 60
@@ -10,10 +10,6 @@ def kcat(*args, stdin=""):
     done = subprocess.run(["kcat", "-b", BOOTSTRAP, *args], input=stdin.encode(), capture_output=True, timeout=LIMIT)
     assert done.returncode == 0, f"kcat {' '.join(args)}: exit status {done.returncode}: {done.stderr.decode()[-500:]}"
     return done.stdout.decode()
-
-
-def lines(n, prefix="v"):
-    return [f"{prefix}{i}" for i in range(n)]
 
 
 def fill(topic, values, *args):
@@ -41,15 +37,15 @@ def produce_consume():
 def codecs():
     for codec in ("none", "gzip", "snappy", "lz4", "zstd"):
         topic = unique("kcat")
-        fill(topic, lines(500, codec * 20), "-z", codec)
-        same(read(topic), lines(500, codec * 20), codec)
+        fill(topic, payloads(topic, 500, codec * 20), "-z", codec)
+        same(read(topic), payloads(topic, 500, codec * 20), codec)
 
 
 def seek():
     topic = unique("kcat")
-    fill(topic, lines(100))
-    same(read(topic, "-o", "42"), lines(100)[42:], "from 42")
-    same(read(topic, "-o", "-5"), lines(100)[95:], "the last five")
+    fill(topic, payloads(topic, 100))
+    same(read(topic, "-o", "42"), payloads(topic, 100)[42:], "from 42")
+    same(read(topic, "-o", "-5"), payloads(topic, 100)[95:], "the last five")
     time.sleep(0.01)
     middle = int(time.time() * 1000)
     time.sleep(0.01)
@@ -109,16 +105,16 @@ def restart():
     """kcat ends when its only broker goes away, so a second member goes on; it may see again what the first one had
     not committed yet (kcat does not always commit when it ends), but nothing may be missing."""
     topic, group = unique("kcat"), unique("g")
-    fill(topic, lines(500))
+    fill(topic, payloads(topic, 500))
     first = Member(group, topic)
     until(lambda: len(first.values) >= 500, lambda: len(first.values))
     first.end()
     restart_broker()
-    fill(topic, lines(500, "w"))
+    fill(topic, payloads(topic, 500, "w"))
     second = Member(group, topic)
-    until(lambda: second.values[-1:] == ["w499"], lambda: len(second.values))
+    until(lambda: second.values[-1:] == payloads(topic, 500, "w")[-1:], lambda: len(second.values))
     second.end()
-    everything = lines(500) + lines(500, "w")
+    everything = payloads(topic, 500) + payloads(topic, 500, "w")
     same(second.values, everything[-len(second.values):], "what the second member read")
     assert len(second.values) >= 500, len(second.values)
     same(read(topic), everything, "records in the log")

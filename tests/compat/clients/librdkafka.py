@@ -4,7 +4,7 @@ The environment's LIBRDKAFKA is the library: the wheels of old releases have it,
 """
 import ctypes, os, sys
 from ctypes import byref, c_char_p, c_int, c_int32, c_int64, c_size_t, c_void_p, create_string_buffer
-from check import run, same, unique, until
+from check import payloads, run, same, unique, until
 
 BOOTSTRAP, LIMIT_MS = sys.argv[1], 60_000
 LIB = ctypes.CDLL(os.environ["LIBRDKAFKA"])
@@ -107,21 +107,21 @@ def leave(rk):
     call("destroy", rk, gives=None)
 
 
-def values(n):
-    return [b"v%d" % i for i in range(n)]
+def values(topic: str, n: int) -> list[bytes]:
+    return [value.encode() for value in payloads(topic, n)]
 
 
 def produce_consume():
     topic = new_topic("c-plain", 3)
-    fill(topic, values(500))
+    fill(topic, values(topic, 500))
     rk = member(unique("g"), topic)
-    same(read(rk, 500), list(enumerate(values(500))), "records")
+    same(read(rk, 500), list(enumerate(values(topic, 500))), "records")
     leave(rk)
 
 
 def commits():
     topic, group = new_topic("c-commits"), unique("g")
-    fill(topic, values(100))
+    fill(topic, values(topic, 100))
     rk = member(group, topic)
     read(rk, 100)
     offsets = call("topic_partition_list_new", c_int(1))
@@ -129,7 +129,7 @@ def commits():
     fine(call("commit", rk, offsets, c_int(0), gives=c_int), "commit")
     leave(rk)
     rk = member(group, topic)
-    same(read(rk, 40)[0], (60, b"v60"), "first after the commit")
+    same(read(rk, 40)[0], (60, values(topic, 100)[60]), "first after the commit")
     leave(rk)
 
 

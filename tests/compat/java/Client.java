@@ -90,8 +90,9 @@ public class Client {
         return prefix + "-" + UUID.randomUUID().toString().substring(0, 10);
     }
 
-    static List<String> values(int n, String prefix) {
-        return IntStream.range(0, n).mapToObj(i -> prefix + i).collect(Collectors.toList());
+    /** As `payloads` in clients/check.py. */
+    static List<String> values(String topic, int n, String prefix) {
+        return IntStream.range(0, n).mapToObj(i -> String.format("@%s/%s%05d/", topic, prefix, i)).collect(Collectors.toList());
     }
 
     static void same(Object got, Object want, String what) {
@@ -140,7 +141,7 @@ public class Client {
     static void produceConsume() throws Exception {
         String topic = newTopic("java-plain", 3);
         try (KafkaProducer<String, String> p = producer()) {
-            for (String v : values(1000, "v")) {
+            for (String v : values(topic, 1000, "v")) {
                 ProducerRecord<String, String> r = new ProducerRecord<>(topic, 1, "k", v);
                 r.headers().add("h", new byte[] {0, -1}).add("h", null);
                 p.send(r);
@@ -149,7 +150,7 @@ public class Client {
         try (KafkaConsumer<String, String> c = consumer(unique("g"))) {
             c.subscribe(Collections.singleton(topic));
             List<ConsumerRecord<String, String>> got = read(c, 1000);
-            same(texts(got), values(1000, "v"), "values");
+            same(texts(got), values(topic, 1000, "v"), "values");
             same(got.get(999).offset(), 999L, "last offset");
             same(got.get(0).key(), "k", "key");
             same(got.get(0).headers().toArray().length, 2, "headers");
@@ -160,11 +161,11 @@ public class Client {
         for (String codec : Arrays.asList("none", "gzip", "snappy", "lz4", "zstd")) {
             String topic = newTopic("java-" + codec, 1);
             try (KafkaProducer<String, String> p = producer("compression.type", codec, "linger.ms", "20")) {
-                send(p, topic, values(500, codec + codec + codec));
+                send(p, topic, values(topic, 500, codec + codec + codec));
             }
             try (KafkaConsumer<String, String> c = consumer(unique("g"))) {
                 c.subscribe(Collections.singleton(topic));
-                same(texts(read(c, 500)), values(500, codec + codec + codec), codec);
+                same(texts(read(c, 500)), values(topic, 500, codec + codec + codec), codec);
             }
         }
     }
@@ -172,11 +173,11 @@ public class Client {
     static void idempotent() throws Exception {
         String topic = newTopic("java-idempotent", 1);
         try (KafkaProducer<String, String> p = producer("enable.idempotence", "true", "linger.ms", "0")) {
-            send(p, topic, values(2000, "v"));
+            send(p, topic, values(topic, 2000, "v"));
         }
         try (KafkaConsumer<String, String> c = consumer(unique("g"))) {
             c.subscribe(Collections.singleton(topic));
-            same(texts(read(c, 2000)), values(2000, "v"), "values");
+            same(texts(read(c, 2000)), values(topic, 2000, "v"), "values");
         }
     }
 
@@ -219,10 +220,10 @@ public class Client {
     /** The group changes its protocol while one of its members goes on by the old one. */
     static void consumerProtocol() throws Exception {
         String topic = newTopic("java-consumer-protocol", 4), group = unique("g");
-        try (KafkaProducer<String, String> p = producer()) { send(p, topic, values(100, "v")); }
+        try (KafkaProducer<String, String> p = producer()) { send(p, topic, values(topic, 100, "v")); }
         KafkaConsumer<String, String> old = consumer(group), one = newConsumer(group);
         old.subscribe(Collections.singleton(topic));
-        same(texts(read(old, 100)), values(100, "v"), "values");
+        same(texts(read(old, 100)), values(topic, 100, "v"), "values");
         old.commitSync();
         one.subscribe(Collections.singleton(topic));
         until(() -> { old.poll(TICK); one.poll(TICK); },
@@ -232,8 +233,8 @@ public class Client {
         same(all.size(), 4, "all partitions");
         old.close();
         until(() -> one.poll(TICK), () -> one.assignment().size() == 4, one::assignment);
-        try (KafkaProducer<String, String> p = producer()) { send(p, topic, values(100, "w")); }
-        same(texts(read(one, 100)), values(100, "w"), "values behind the commit");
+        try (KafkaProducer<String, String> p = producer()) { send(p, topic, values(topic, 100, "w")); }
+        same(texts(read(one, 100)), values(topic, 100, "w"), "values behind the commit");
         one.commitSync();
         one.close();
         try (AdminClient admin = AdminClient.create(settings())) {
@@ -247,16 +248,16 @@ public class Client {
         String topic = newTopic("java-seek", 1);
         long start = 1_700_000_000_000L;
         try (KafkaProducer<String, String> p = producer()) {
-            for (int i = 0; i < 100; i++) p.send(new ProducerRecord<>(topic, 0, start + i * 1000, "k", "v" + i));
+            for (int i = 0; i < 100; i++) p.send(new ProducerRecord<>(topic, 0, start + i * 1000, "k", values(topic, 100, "v").get(i)));
         }
         TopicPartition tp = new TopicPartition(topic, 0);
         try (KafkaConsumer<String, String> c = consumer(unique("g"))) {
             c.assign(Collections.singleton(tp));
             read(c, 100);
             c.seek(tp, 42);
-            same(texts(read(c, 58)).get(0), "v42", "after the seek");
+            same(texts(read(c, 58)).get(0), values(topic, 100, "v").get(42), "after the seek");
             c.seekToBeginning(Collections.singleton(tp));
-            same(texts(read(c, 100)).get(0), "v0", "after the seek to the beginning");
+            same(texts(read(c, 100)).get(0), values(topic, 100, "v").get(0), "after the seek to the beginning");
             c.seekToEnd(Collections.singleton(tp));
             same(c.position(tp), 100L, "position at the end");
             same(c.offsetsForTimes(Collections.singletonMap(tp, start + 69_500)).get(tp).offset(), 70L, "offset for a time");
@@ -268,7 +269,7 @@ public class Client {
     static void commits() throws Exception {
         String topic = newTopic("java-commits", 1), group = unique("g");
         TopicPartition tp = new TopicPartition(topic, 0);
-        try (KafkaProducer<String, String> p = producer()) { send(p, topic, values(100, "v")); }
+        try (KafkaProducer<String, String> p = producer()) { send(p, topic, values(topic, 100, "v")); }
         try (KafkaConsumer<String, String> c = consumer(group)) {
             c.subscribe(Collections.singleton(topic));
             read(c, 100);
@@ -276,7 +277,7 @@ public class Client {
         }
         try (KafkaConsumer<String, String> c = consumer(group)) {
             c.subscribe(Collections.singleton(topic));
-            same(texts(read(c, 40)).get(0), "v60", "first after the commit");
+            same(texts(read(c, 40)).get(0), values(topic, 100, "v").get(60), "first after the commit");
         }
         try (AdminClient admin = AdminClient.create(settings())) {
             OffsetAndMetadata committed = admin.listConsumerGroupOffsets(group).partitionsToOffsetAndMetadata().get().get(tp);
@@ -328,15 +329,15 @@ public class Client {
         String topic = newTopic("java-restart", 1), group = unique("g");
         try (KafkaProducer<String, String> p = producer("enable.idempotence", "true");
              KafkaConsumer<String, String> c = consumer(group)) {
-            send(p, topic, values(500, "v"));
+            send(p, topic, values(topic, 500, "v"));
             c.subscribe(Collections.singleton(topic));
             List<ConsumerRecord<String, String>> got = read(c, 500);
             c.commitSync();
             restartBroker();
-            send(p, topic, values(500, "w"));
+            send(p, topic, values(topic, 500, "w"));
             got.addAll(read(c, 500));
-            List<String> want = values(500, "v");
-            want.addAll(values(500, "w"));
+            List<String> want = values(topic, 500, "v");
+            want.addAll(values(topic, 500, "w"));
             same(texts(got), want, "values");
             same(got.get(999).offset(), 999L, "last offset");
         }

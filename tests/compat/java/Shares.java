@@ -44,7 +44,8 @@ public class Shares extends Client {
     /** Two workers share two partitions: each record is done by one of them, once. */
     static void queue() throws Exception {
         String topic = newTopic("java-queue", 2), group = newGroup();
-        List<String> wanted = values(1000, "job");
+        List<String> wanted = new ArrayList<>();
+        for (int i = 0; i < 1000; i++) wanted.add(String.format("@%s/%d/%05d/", topic, i % 2, i));
         Queue<String> done = new ConcurrentLinkedQueue<>();
         ExecutorService pool = Executors.newFixedThreadPool(2);
         List<Future<?>> workers = new ArrayList<>();
@@ -52,7 +53,11 @@ public class Shares extends Client {
             try (KafkaShareConsumer<String, String> c = worker(group)) {
                 c.subscribe(List.of(topic));
                 until(() -> {
-                    c.poll(TICK).forEach(r -> { done.add(r.value()); c.acknowledge(r, AcknowledgeType.ACCEPT); });
+                    for (ConsumerRecord<String, String> r : c.poll(TICK)) {
+                        same(r.value().startsWith("@" + r.topic() + "/" + r.partition() + "/"), true, "the partition of " + r.value());
+                        done.add(r.value());
+                        c.acknowledge(r, AcknowledgeType.ACCEPT);
+                    }
                     c.commitSync().forEach((of, error) -> error.ifPresent(e -> { throw new AssertionError(of + ": " + e); }));
                 }, () -> done.size() >= wanted.size(), done::size);
             }
@@ -99,7 +104,7 @@ public class Shares extends Client {
             admin.createTopics(Set.of(dead)).all().get();
         }
         String group = newGroup("errors.deadletterqueue.topic.name", letters, "errors.deadletterqueue.copy.record.enable", "true");
-        try (KafkaProducer<String, String> p = producer()) { send(p, topic, values(3, "v")); }
+        try (KafkaProducer<String, String> p = producer()) { send(p, topic, values(topic, 3, "v")); }
         List<String> seen = new ArrayList<>();
         try (KafkaShareConsumer<String, String> c = worker(group)) {
             c.subscribe(List.of(topic));
@@ -117,7 +122,7 @@ public class Shares extends Client {
             Map<String, String> told = new TreeMap<>();
             letter.headers().forEach(h -> told.put(h.key().replace("__dlq.errors.", ""), new String(h.value())));
             same(letter.key() + letter.value() + told.get("topic") + told.get("partition") + told.get("offset") + told.get("group")
-                + told.get("delivery.count"), "kv1" + topic + "0" + "1" + group + "1", "the letter");
+                + told.get("delivery.count"), "k" + values(topic, 3, "v").get(1) + topic + "0" + "1" + group + "1", "the letter");
         }
     }
 
@@ -125,8 +130,8 @@ public class Shares extends Client {
     static void offsets() throws Exception {
         String topic = newTopic("java-offsets", 1), group = newGroup();
         TopicPartition partition = new TopicPartition(topic, 0);
-        try (KafkaProducer<String, String> p = producer()) { send(p, topic, values(10, "v")); }
-        same(drain(group, topic, 10), values(10, "v"), "all");
+        try (KafkaProducer<String, String> p = producer()) { send(p, topic, values(topic, 10, "v")); }
+        same(drain(group, topic, 10), values(topic, 10, "v"), "all");
         try (AdminClient admin = AdminClient.create(settings())) {
             ShareGroupDescription of = admin.describeShareGroups(List.of(group)).all().get().get(group);
             same(of.groupState().toString() + of.members().size(), "Empty0", "state");
@@ -134,7 +139,7 @@ public class Shares extends Client {
             var asked = Map.of(group, new ListShareGroupOffsetsSpec());
             same(admin.listShareGroupOffsets(asked).partitionsToOffsetInfo(group).get().get(partition).startOffset(), 10L, "start");
             admin.alterShareGroupOffsets(group, Map.of(partition, 7L)).all().get();
-            same(drain(group, topic, 3), List.of("v7", "v8", "v9"), "after the move");
+            same(drain(group, topic, 3), values(topic, 10, "v").subList(7, 10), "after the move");
             admin.deleteShareGroupOffsets(group, Set.of(topic)).all().get();
             admin.deleteShareGroups(List.of(group)).all().get();
             same(admin.listGroups(ListGroupsOptions.forShareGroups()).all().get().stream().anyMatch(g -> g.groupId().equals(group)), false, "deleted");
@@ -154,7 +159,7 @@ public class Shares extends Client {
     /** What was accepted does not come again after a restart, and everything else does. */
     static void again() throws Exception {
         String topic = newTopic("java-again", 1), group = newGroup();
-        try (KafkaProducer<String, String> p = producer()) { send(p, topic, values(10, "v")); }
+        try (KafkaProducer<String, String> p = producer()) { send(p, topic, values(topic, 10, "v")); }
         List<String> accepted = new ArrayList<>(), later = new ArrayList<>();
         try (KafkaShareConsumer<String, String> c = worker(group)) {
             c.subscribe(List.of(topic));
@@ -167,6 +172,6 @@ public class Shares extends Client {
         }
         restartBroker();
         until(() -> later.addAll(drain(group, topic, 5)), () -> later.size() >= 5, () -> later);
-        same(later, List.of("v1", "v3", "v5", "v7", "v9"), "after the restart");
+        same(later, List.of(1, 3, 5, 7, 9).stream().map(values(topic, 10, "v")::get).collect(Collectors.toList()), "after the restart");
     }
 }

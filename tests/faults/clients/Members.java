@@ -54,6 +54,7 @@ public class Members {
             consumer.subscribe(List.of(topic));
             while (true) {
                 var records = consumer.poll(TICK);
+                for (var r : records) check(protocol, r);
                 records.forEach(r -> notes.println(r.partition() + " " + r.offset()));
                 notes.flush();
                 try {
@@ -62,6 +63,15 @@ public class Members {
                     // They come again.
                 }
             }
+        }
+    }
+
+    /** Writes to NAME-wrong if a record's payload (tests/compat/payload.py) names another topic or partition. */
+    static void check(String group, ConsumerRecord<byte[], byte[]> r) throws IOException {
+        String value = new String(r.value());
+        if (value.startsWith("@" + r.topic() + "/" + r.partition() + "/")) return;
+        try (var wrong = notes("wrong")) {
+            wrong.println(group + " " + r.topic() + "-" + r.partition() + " returned a record that is not its own: " + value);
         }
     }
 
@@ -77,6 +87,7 @@ public class Members {
             consumer.subscribe(List.of(topic));
             while (true) {
                 var records = consumer.poll(TICK);
+                for (var r : records) check("share", r);
                 records.forEach(r -> note(notes, "got", r));
                 for (var r : records) {
                     consumer.acknowledge(r, isBad(r) ? AcknowledgeType.REJECT : AcknowledgeType.ACCEPT);

@@ -65,7 +65,7 @@ public class Work {
                 String sent = "\"topic\":\"%s\",\"partition\":%d,\"session\":\"%s\",\"seq\":%d,\"values\":[%d]"
                     .formatted(topic, part, name, sequence[part]++, first + count);
                 note(name, "invoke", "produce", sent);
-                producer.send(new ProducerRecord<>(topic, part, null, Long.toString(first + count)), (told, error) -> {
+                producer.send(new ProducerRecord<>(topic, part, null, payload(part, first + count)), (told, error) -> {
                     left.release();
                     if (error != null) note(name, "info", "produce", sent);
                     else note(name, "ok", "produce", sent + (told.hasOffset() ? ",\"offset\":" + told.offset() : ""));
@@ -81,9 +81,22 @@ public class Work {
             consumer.subscribe(List.of(topic), new Ownership(consumer, member));
             while (!stop) {
                 var records = consumer.poll(Duration.ofMillis(300));
+                records.forEach(Work::check);
                 for (TopicPartition p : records.partitions()) commit(consumer, member, p, last(records.records(p)) + 1);
             }
         }
+    }
+
+    /** As in tests/compat/payload.py. */
+    static String payload(int part, long sequence) {
+        return "%-40s".formatted("@%s/%d/%08d/".formatted(topic, part, sequence)).replace(' ', '.');
+    }
+
+    /** Ends the process, which fails the run, if a record's payload names another topic or partition. */
+    static void check(ConsumerRecord<?, String> r) {
+        if (r.value().startsWith("@" + r.topic() + "/" + r.partition() + "/")) return;
+        System.err.println(r.topic() + "-" + r.partition() + " returned a record that is not its own: " + r.value());
+        System.exit(3);
     }
 
     static long last(List<? extends ConsumerRecord<?, ?>> records) {

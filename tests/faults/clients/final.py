@@ -1,4 +1,5 @@
 """Reads everything once the faults are over."""
+import payload
 from confluent_kafka import Consumer, TopicPartition
 from history import BASE, note, parts, topic
 
@@ -10,6 +11,6 @@ for n in range(parts):
     while (not got or got[-1][0] < high - 1) and high > low and silent < 40:
         batch = c.consume(5000, 0.5)
         silent = 0 if batch else silent + 1
-        got += [(m.offset(), int(m.value())) for m in batch if m.error() is None]
+        got += [(m.offset(), payload.check(m.topic(), m.partition(), m.value())) for m in batch if m.error() is None]
     note("ok", "final_read", topic=topic, partition=n, node=0, records=[r for r in got if r[0] < high], high_watermark=high, log_start=low, **{"from": low})
 print("done", flush=True)

@@ -1,6 +1,7 @@
-"""Lines of two words, a number that comes once and one of 40 that come again and again, to all partitions in turn; as producer.py."""
+"""Lines of two words, a payload that comes once and one of 40 that come again and again, to all partitions in turn; as producer.py."""
 import sys
 
+import payload
 from confluent_kafka import Producer
 from history import BASE, note, parts, stop, topic
 
@@ -10,7 +11,7 @@ count, left = 0, [0]
 
 def send():
     global count
-    value = f"{count} w{count % 40}"
+    value = f"{payload.value(topic, count % parts, count).decode()} w{count % 40:02}"
     def delivered(error, message):
         left[0] -= 1
         note("info" if error else "ok", "produce", value=value)

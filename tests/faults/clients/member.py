@@ -1,4 +1,5 @@
 """A member of the group `members` on librdkafka: commits what it has read."""
+import payload
 from confluent_kafka import Consumer, TopicPartition, KafkaException
 from history import BASE, name, note, parts, stop, topic
 
@@ -14,7 +15,9 @@ c.subscribe([topic], on_assign=fetch)
 while not stop.is_set():
     high = {}
     for m in c.consume(200, 0.3):
-        if m.error() is None: high[m.partition()] = m.offset() + 1
+        if m.error() is None:
+            payload.check(m.topic(), m.partition(), m.value())
+            high[m.partition()] = m.offset() + 1
     for part, offset in high.items():
         fields = dict(group="members", member=name, generation=0, topic=topic, partition=part, offset=offset)
         note("invoke", "commit", **fields)

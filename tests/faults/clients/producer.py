@@ -1,6 +1,7 @@
 """An idempotent producer on librdkafka: numbered records to all partitions in turn, and what became of each."""
 import sys
 
+import payload
 from confluent_kafka import Producer
 from history import BASE, name, note, parts, stop, topic
 
@@ -15,7 +16,7 @@ def send():
     global count
     part, value = count % parts, first + count
     note("invoke", "produce", topic=topic, partition=part, session=name, seq=sequence[part], values=[value])
-    p.produce(topic, b"%d" % value, partition=part, on_delivery=lambda e, m, a=part, s=sequence[part], v=value: delivered(e, m, a, s, v))
+    p.produce(topic, payload.value(topic, part, value), partition=part, on_delivery=lambda e, m, a=part, s=sequence[part], v=value: delivered(e, m, a, s, v))
     sequence[part] += 1; count += 1; left[0] += 1
 while not stop.is_set():
     if left[0] < 400: send()

@@ -1,6 +1,7 @@
 """kafka-python, which shares no code with librdkafka: one idempotent producer, and one member of the group `members`."""
 import logging, os, sys, threading
 
+import payload
 from history import bootstrap, name, note, parts, stop, topic
 from kafka import ConsumerRebalanceListener, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.errors import KafkaError
@@ -27,7 +28,7 @@ def produce():
         part, value = count % parts, first + count
         fields = dict(topic=topic, partition=part, session=name, seq=sequence[part], values=[value])
         note("invoke", "produce", **fields)
-        future = producer.send(topic, b"%d" % value, partition=part)
+        future = producer.send(topic, payload.value(topic, part, value), partition=part)
         future.add_callback(lambda message, fields=fields: delivered("ok", fields, message.offset))
         future.add_errback(lambda error, fields=fields: delivered("info", fields))
         sequence[part] += 1; count += 1
@@ -71,6 +72,8 @@ def consume():
             note("ok", "fetch_committed", group="members", topic=p.topic, partition=p.partition, offset=-1 if offset is None else offset)
         given.partitions = []
         for p, messages in polled.items():
+            for message in messages:
+                payload.check(p.topic, p.partition, message.value)
             offset = messages[-1].offset + 1
             fields = dict(group="members", member=name, generation=0, topic=topic, partition=p.partition, offset=offset)
             note("invoke", "commit", **fields)

@@ -1,4 +1,5 @@
 """Reads every partition from its start, without a group."""
+import payload
 from confluent_kafka import Consumer, TopicPartition
 from history import BASE, name, note, parts, stop, topic
 
@@ -8,7 +9,7 @@ at = [0] * parts
 while not stop.is_set():
     got = [[] for _ in range(parts)]
     for m in c.consume(500, 0.3):
-        if m.error() is None: got[m.partition()].append((m.offset(), int(m.value())))
+        if m.error() is None: got[m.partition()].append((m.offset(), payload.check(m.topic(), m.partition(), m.value())))
         elif "AUTO_OFFSET_RESET" in m.error().name() or "OUT_OF_RANGE" in m.error().name():
             note("fail", "out_of_range", topic=topic, partition=m.partition(), node=0, **{"from": at[m.partition()]})
     for n, records in enumerate(got):

@@ -1,6 +1,7 @@
 """Members of the groups `classic` and `consumer` on librdkafka, until they are killed: BOOTSTRAP TOPIC FOLDER NAME. Notes as Members.java's."""
 import sys, threading
 
+import payload
 from confluent_kafka import Consumer, KafkaException
 
 bootstrap, topic, folder, name = sys.argv[1:]
@@ -15,6 +16,12 @@ def consume(kind):
     with open(f"{folder}/{name}-{kind}", "a") as notes:
         while True:
             records = [m for m in consumer.consume(200, 0.3) if m.error() is None]
+            for m in records:
+                try:
+                    payload.check(m.topic(), m.partition(), m.value().split(b" ")[0])
+                except AssertionError as wrong:
+                    with open(f"{folder}/{name}-wrong", "a") as out:
+                        print(kind, wrong, file=out)
             notes.writelines(f"{m.partition()} {m.offset()}\n" for m in records)
             notes.flush()
             try:

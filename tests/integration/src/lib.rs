@@ -7,6 +7,7 @@ pub mod broker;
 pub mod group;
 pub mod http;
 pub mod logbook;
+pub mod payload;
 pub mod typed;
 
 use std::time::{Duration, Instant};
@@ -19,7 +20,10 @@ use serde_json::Value;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
-pub struct Client(Connection);
+pub struct Client {
+    connection: Connection,
+    address: String,
+}
 
 impl Client {
     /// Connects to `host:port`.
@@ -28,24 +32,28 @@ impl Client {
     /// When nobody listens there, as every method here does where a test cannot go on.
     #[must_use]
     pub fn open(address: &str) -> Self {
-        Self(Connection::open(address).expect("the broker accepts"))
+        let connection = Connection::open(address).expect("the broker accepts");
+        Self { connection, address: address.to_owned() }
     }
 
     /// Sends a request and gives its correlation id.
     pub fn send(&mut self, key: i16, version: i16, body: &Value) -> i32 {
-        self.0.send(key, version, body).expect("a body of the schema")
+        self.connection.send(key, version, body).expect("a body of the schema")
     }
 
     /// The next answer, or how it did not come.
     pub fn reply(&mut self) -> Reply {
-        self.0.receive(PATIENCE).expect("a frame of a sound length")
+        self.connection.receive(PATIENCE).expect("a frame of a sound length")
     }
 
-    /// The answer to the request with this correlation id.
+    /// The answer to the request with this correlation id. Fetched [`payload`]s are checked.
     pub fn receive(&mut self, key: i16, version: i16, correlation: i32) -> Value {
         match self.reply() {
             Reply::Answer(frame) => {
-                open_response(key, version, correlation, &frame).expect("an answer of the schema")
+                let response = open_response(key, version, correlation, &frame);
+                let response = response.expect("an answer of the schema");
+                payload::check_response(&self.address, key, &response);
+                response
             }
             other => panic!("key {key} v{version}: {other:?}"),
         }

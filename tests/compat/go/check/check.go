@@ -57,11 +57,11 @@ func Until(what string, reached func() bool) {
 // Unique makes a name that nobody else has.
 func Unique(prefix string) string { return prefix + "-" + strings.ToLower(rand.Text()[:10]) }
 
-// Values are `n` texts that differ.
-func Values(n int, prefix string) []string {
+// Values are as `payloads` in ../../clients/check.py.
+func Values(topic string, n int, prefix string) []string {
 	all := make([]string, n)
 	for i := range all {
-		all[i] = fmt.Sprintf("%s%d", prefix, i)
+		all[i] = fmt.Sprintf("@%s/%s%05d/", topic, prefix, i)
 	}
 	return all
 }

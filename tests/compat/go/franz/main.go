@@ -159,7 +159,7 @@ func shared(members ...*holder) bool {
 
 func produceConsume() {
 	topic := newTopic("go-plain", 3, nil)
-	list, header := check.Values(1000, "v"), kgo.RecordHeader{Key: "h", Value: []byte("\x00\xff")}
+	list, header := check.Values(topic, 1000, "v"), kgo.RecordHeader{Key: "h", Value: []byte("\x00\xff")}
 	p := client()
 	defer p.Close()
 	records := make([]*kgo.Record, len(list))
@@ -178,7 +178,8 @@ func produceConsume() {
 func codecs() {
 	for name, codec := range map[string]kgo.CompressionCodec{"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(),
 		"snappy": kgo.SnappyCompression(), "lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression()} {
-		topic, list := newTopic("go-"+name, 1, nil), check.Values(500, strings.Repeat(name, 20))
+		topic := newTopic("go-"+name, 1, nil)
+		list := check.Values(topic, 500, strings.Repeat(name, 20))
 		send(topic, list, kgo.ProducerBatchCompression(codec), kgo.ProducerLinger(20*time.Millisecond))
 		c := reader(topic, 0)
 		got := read(c, 500)
@@ -188,7 +189,8 @@ func codecs() {
 }
 
 func idempotent() {
-	topic, list := newTopic("go-idempotent", 1, nil), check.Values(2000, "v")
+	topic := newTopic("go-idempotent", 1, nil)
+	list := check.Values(topic, 2000, "v")
 	p := client(kgo.MaxBufferedRecords(100), kgo.ProducerLinger(0))
 	defer p.Close()
 	for part := range slices.Chunk(list, 20) {
@@ -236,7 +238,7 @@ func seek() {
 	topic, start := newTopic("go-seek", 1, nil), time.UnixMilli(1_700_000_000_000)
 	p := client()
 	defer p.Close()
-	for i, value := range check.Values(100, "") {
+	for i, value := range check.Values(topic, 100, "") {
 		record := &kgo.Record{Topic: topic, Value: []byte(value), Timestamp: start.Add(time.Duration(i) * time.Second)}
 		p.Produce(context.Background(), record, nil)
 	}
@@ -245,7 +247,7 @@ func seek() {
 	defer c.Close()
 	read(c, 100)
 	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: -1, Offset: 42}}})
-	check.Same(texts(read(c, 58))[0], "42", "after seek to 42")
+	check.Same(texts(read(c, 58))[0], check.Values(topic, 100, "")[42], "after seek to 42")
 	withAdmin(func(ctx context.Context, a *kadm.Client) {
 		found, err := a.ListOffsetsAfterMilli(ctx, start.UnixMilli()+69_500, topic)
 		check.Must(err, "offset for a time")
@@ -256,14 +258,14 @@ func seek() {
 
 func commits() {
 	topic, group := newTopic("go-commits", 1, nil), check.Unique("g")
-	send(topic, check.Values(100, "v"))
+	send(topic, check.Values(topic, 100, "v"))
 	first := member(group, topic)
 	got := read(first, 100)
 	check.Must(first.CommitRecords(context.Background(), got[59]), "commit")
 	first.Close()
 	second := member(group, topic)
 	defer second.Close()
-	check.Same(texts(read(second, 40))[0], "v60", "first after the commit")
+	check.Same(texts(read(second, 40))[0], check.Values(topic, 100, "v")[60], "first after the commit")
 	withAdmin(func(ctx context.Context, a *kadm.Client) {
 		committed, err := a.FetchOffsets(ctx, group)
 		check.Must(err, "committed offsets")
@@ -306,19 +308,19 @@ func restart() {
 	topic, group := newTopic("go-restart", 1, nil), check.Unique("g")
 	p, c := client(), member(group, topic)
 	defer p.Close()
-	sendWith(p, topic, check.Values(500, "v"))
+	sendWith(p, topic, check.Values(topic, 500, "v"))
 	got := read(c, 500)
 	check.Must(c.CommitRecords(context.Background(), got[499]), "commit")
 	check.RestartBroker()
-	sendWith(p, topic, check.Values(500, "w"))
+	sendWith(p, topic, check.Values(topic, 500, "w"))
 	got = append(got, read(c, 500)...)
-	check.Same(texts(got), append(check.Values(500, "v"), check.Values(500, "w")...), "values")
+	check.Same(texts(got), append(check.Values(topic, 500, "v"), check.Values(topic, 500, "w")...), "values")
 	check.Same(offsets(got)[999], 999, "last offset")
 	check.Must(c.CommitRecords(context.Background(), got[299]), "commit")
 	c.Close()
 	again := member(group, topic)
 	defer again.Close()
-	check.Same(texts(read(again, 700))[0], "v300", "first after the committed offset")
+	check.Same(texts(read(again, 700))[0], check.Values(topic, 500, "v")[300], "first after the committed offset")
 }
 
 func main() {

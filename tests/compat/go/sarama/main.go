@@ -130,7 +130,8 @@ func join(group, topic string, until int) *member {
 }
 
 func produceConsume() {
-	topic, list := newTopic("sarama-plain", 3), check.Values(500, "v")
+	topic := newTopic("sarama-plain", 3)
+	list := check.Values(topic, 500, "v")
 	send(topic, list)
 	m := join(check.Unique("g"), topic, 0)
 	defer m.close()
@@ -153,13 +154,13 @@ func rebalance() {
 
 func commits() {
 	topic, group := newTopic("sarama-commits", 1), check.Unique("g")
-	send(topic, check.Values(100, "v"))
+	send(topic, check.Values(topic, 100, "v"))
 	first := join(group, topic, 60)
 	first.read(100)
 	first.close()
 	second := join(group, topic, 0)
 	defer second.close()
-	check.Same(string(second.read(40)[0].Value), "v60", "first after the commit")
+	check.Same(string(second.read(40)[0].Value), check.Values(topic, 100, "v")[60], "first after the commit")
 }
 
 func admin() {

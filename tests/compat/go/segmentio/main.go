@@ -57,7 +57,8 @@ func read(r *kafka.Reader, count int) []kafka.Message {
 }
 
 func produceConsume() {
-	topic, list := newTopic("segmentio-plain", 3), check.Values(500, "v")
+	topic := newTopic("segmentio-plain", 3)
+	list := check.Values(topic, 500, "v")
 	send(topic, list)
 	r := join(check.Unique("g"), topic)
 	defer r.Close()
@@ -70,14 +71,14 @@ func produceConsume() {
 
 func commits() {
 	topic, group := newTopic("segmentio-commits", 1), check.Unique("g")
-	send(topic, check.Values(100, "v"))
+	send(topic, check.Values(topic, 100, "v"))
 	first := join(group, topic)
 	got := read(first, 100)
 	check.Must(first.CommitMessages(ctx, got[59]), "commit")
 	check.Must(first.Close(), "leave the group")
 	second := join(group, topic)
 	defer second.Close()
-	check.Same(string(read(second, 40)[0].Value), "v60", "first after the commit")
+	check.Same(string(read(second, 40)[0].Value), check.Values(topic, 100, "v")[60], "first after the commit")
 }
 
 func admin() {

@@ -27,11 +27,11 @@ func client(options ...kgo.Opt) *kgo.Client {
 }
 
 // newQueue makes a topic with these records, and a group that begins with the first of them.
-func newQueue(name string, partitions int32, values []string, settings map[string]string) (topic, group string) {
+func newQueue(name string, partitions int32, values func(topic string) []string, settings map[string]string) (topic, group string) {
 	topic, group = check.Unique(name), check.Unique("workers")
 	ctx, cancel := context.WithTimeout(context.Background(), check.Limit)
 	defer cancel()
-	c := client()
+	c := client(kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	defer c.Close()
 	made, err := kadm.NewClient(c).CreateTopics(ctx, partitions, 1, nil, topic)
 	check.Must(err, "create topic")
@@ -48,9 +48,9 @@ func newQueue(name string, partitions int32, values []string, settings map[strin
 	altered, err := alter.RequestWith(ctx, c)
 	check.Must(err, "the group's settings")
 	check.Same(altered.Resources[0].ErrorCode, 0, "the group's settings")
-	records := make([]*kgo.Record, len(values))
-	for i, value := range values {
-		records[i] = &kgo.Record{Topic: topic, Value: []byte(value)}
+	var records []*kgo.Record
+	for i, value := range values(topic) {
+		records = append(records, &kgo.Record{Topic: topic, Partition: int32(i) % partitions, Value: []byte(value)})
 	}
 	check.Must(c.ProduceSync(ctx, records...).FirstErr(), "produce")
 	return topic, group
@@ -80,13 +80,15 @@ func work(group, topic string, word func(*kgo.Record) kgo.AckStatus, done func()
 
 // Two workers share two partitions: each record is done by one of them, once.
 func queue() {
-	wanted := check.Values(1000, "job")
-	topic, group := newQueue("go-queue", 2, wanted, early)
+	jobs := func(topic string) []string { return check.Values(topic, 1000, "job") }
+	topic, group := newQueue("go-queue", 2, jobs, early)
+	wanted := jobs(topic)
 	var mutex sync.Mutex
 	var done []string
 	take := func(r *kgo.Record) kgo.AckStatus {
 		mutex.Lock()
 		defer mutex.Unlock()
+		check.Same(string(r.Value), wanted[2*r.Offset+int64(r.Partition)], "the record of this partition and offset")
 		done = append(done, string(r.Value))
 		return kgo.AckAccept
 	}
@@ -115,7 +117,7 @@ func queue() {
 // Accept, release and reject do what they say; a record that nobody accepts comes as often as the group says.
 func words() {
 	settings := map[string]string{"share.auto.offset.reset": "earliest", "share.delivery.count.limit": "3"}
-	topic, group := newQueue("go-words", 1, []string{"accept", "release", "reject"}, settings)
+	topic, group := newQueue("go-words", 1, func(string) []string { return []string{"accept", "release", "reject"} }, settings)
 	seen, said := map[string][]int32{}, map[string]kgo.AckStatus{
 		"accept": kgo.AckAccept, "release": kgo.AckRelease, "reject": kgo.AckReject,
 	}
@@ -133,7 +135,7 @@ func words() {
 
 // What was accepted does not come again after a restart, and everything else does.
 func restart() {
-	topic, group := newQueue("go-again", 1, check.Values(10, "v"), early)
+	topic, group := newQueue("go-again", 1, func(topic string) []string { return check.Values(topic, 10, "v") }, early)
 	accepted := map[int64]bool{}
 	work(group, topic, func(r *kgo.Record) kgo.AckStatus {
 		if r.Offset%2 != 0 {
@@ -145,6 +147,7 @@ func restart() {
 	check.RestartBroker()
 	var later []int64
 	work(group, topic, func(r *kgo.Record) kgo.AckStatus {
+		check.Same(string(r.Value), check.Values(topic, 10, "v")[r.Offset], "the record of this offset")
 		later = append(later, r.Offset)
 		return kgo.AckAccept
 	}, func() bool { return len(later) >= 5 })

@@ -64,8 +64,9 @@ fn consumer(group: &str) -> BaseConsumer {
     .expect("a consumer")
 }
 
-fn values(count: usize, prefix: &str) -> Vec<String> {
-    (0..count).map(|i| format!("{prefix}{i}")).collect()
+/// As `payloads` in clients/check.py.
+fn values(topic: &str, count: usize, prefix: &str) -> Vec<String> {
+    (0..count).map(|i| format!("@{topic}/{prefix}{i:05}/")).collect()
 }
 
 fn send(producer: &BaseProducer<Delivered>, topic: &str, list: &[String]) {
@@ -108,26 +109,26 @@ fn texts(records: &[(i64, String)]) -> Vec<String> {
 
 fn produce_consume() {
     let topic = unique("rust-plain");
-    send(&producer(&[]), &topic, &values(1000, "v"));
+    send(&producer(&[]), &topic, &values(&topic, 1000, "v"));
     let consumer = consumer(&unique("g"));
     consumer.subscribe(&[&topic]).expect("subscribed");
     let got = read(&consumer, 1000);
-    assert_eq!(texts(&got), values(1000, "v"));
+    assert_eq!(texts(&got), values(&topic, 1000, "v"));
     assert_eq!(got[999].0, 999);
 }
 
 fn codecs() {
     for codec in ["none", "gzip", "snappy", "lz4"] {
         let topic = unique("rust-codec");
-        send(&producer(&[("compression.type", codec), ("linger.ms", "20")]), &topic, &values(500, "compress me "));
-        assert_eq!(texts(&read(&assigned(&topic, Offset::Beginning), 500)), values(500, "compress me "), "{codec}");
+        send(&producer(&[("compression.type", codec), ("linger.ms", "20")]), &topic, &values(&topic, 500, "compress me "));
+        assert_eq!(texts(&read(&assigned(&topic, Offset::Beginning), 500)), values(&topic, 500, "compress me "), "{codec}");
     }
 }
 
 fn idempotent() {
     let topic = unique("rust-idempotent");
-    send(&producer(&[("enable.idempotence", "true"), ("linger.ms", "0")]), &topic, &values(2000, "v"));
-    assert_eq!(texts(&read(&assigned(&topic, Offset::Beginning), 2000)), values(2000, "v"));
+    send(&producer(&[("enable.idempotence", "true"), ("linger.ms", "0")]), &topic, &values(&topic, 2000, "v"));
+    assert_eq!(texts(&read(&assigned(&topic, Offset::Beginning), 2000)), values(&topic, 2000, "v"));
 }
 
 fn held(consumer: &BaseConsumer) -> BTreeSet<i32> {
@@ -147,7 +148,7 @@ fn until(members: &[&BaseConsumer], wanted: impl Fn() -> bool) {
 
 fn rebalance() {
     let (topic, group) = (unique("rust-rebalance"), unique("g"));
-    send(&producer(&[]), &topic, &values(1, "v"));
+    send(&producer(&[]), &topic, &values(&topic, 1, "v"));
     let one = consumer(&group);
     let metadata = one.fetch_metadata(Some(&topic), LIMIT).expect("metadata");
     let all: BTreeSet<i32> = (0..metadata.topics()[0].partitions().len() as i32).collect();
@@ -171,7 +172,7 @@ fn seek() {
     let producer = producer(&[]);
     let start = 1_700_000_000_000_i64;
     for i in 0..100 {
-        let (value, time) = (format!("v{i}"), start + i * 1000);
+        let (value, time) = (format!("@{topic}/v{i:05}/"), start + i * 1000);
         let record = BaseRecord::to(&topic).partition(0).key("k").payload(&value).timestamp(time);
         producer.send(record).map_err(|(error, _)| error).expect("queued");
     }
@@ -179,7 +180,7 @@ fn seek() {
     let consumer = assigned(&topic, Offset::Beginning);
     read(&consumer, 100);
     consumer.seek(&topic, 0, Offset::Offset(42), LIMIT).expect("sought");
-    assert_eq!(texts(&read(&consumer, 58))[0], "v42");
+    assert_eq!(texts(&read(&consumer, 58))[0], values(&topic, 100, "v")[42]);
     let mut times = TopicPartitionList::new();
     times.add_partition_offset(&topic, 0, Offset::Offset(start + 69_500)).expect("a time");
     let found = consumer.offsets_for_times(times, LIMIT).expect("offsets");
@@ -191,7 +192,7 @@ fn restart() {
     let (topic, group) = (unique("rust-restart"), unique("g"));
     let producer = producer(&[("enable.idempotence", "true")]);
     let consumer = consumer(&group);
-    send(&producer, &topic, &values(500, "v"));
+    send(&producer, &topic, &values(&topic, 500, "v"));
     consumer.subscribe(&[&topic]).expect("subscribed");
     let mut got = read(&consumer, 500);
     consumer.commit_consumer_state(CommitMode::Sync).expect("committed");
@@ -199,9 +200,9 @@ fn restart() {
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer).expect("the runner's answer");
     assert_eq!(answer.trim(), "restarted");
-    send(&producer, &topic, &values(500, "w"));
+    send(&producer, &topic, &values(&topic, 500, "w"));
     got.extend(read(&consumer, 500));
-    assert_eq!(texts(&got), [values(500, "v"), values(500, "w")].concat());
+    assert_eq!(texts(&got), [values(&topic, 500, "v"), values(&topic, 500, "w")].concat());
     assert_eq!(got[999].0, 999);
 }
 

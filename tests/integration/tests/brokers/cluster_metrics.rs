@@ -4,6 +4,7 @@
 
 use ottla_harness::TestCluster;
 use ottla_integration::http::{get, value};
+use ottla_integration::payload;
 use ottla_integration::{ask, logged, until};
 use serde_json::{Value, json};
 
@@ -132,9 +133,8 @@ async fn no_follower_is_spared_for_as_long_as_producers_wait_for_all() {
 async fn a_throttled_move_waits_until_the_throttle_is_gone() {
     logged();
     let cluster = TestCluster::builder().brokers(3).topic("big", 1).start().await.unwrap();
-    let value = vec![b'x'; 500_000];
     for _ in 0..8 {
-        cluster.produce("big", 0, &[(b"k", &value)]).await.unwrap();
+        payload::produce_sized(&cluster, "big", 0, 1, 500_000).await;
     }
     let from = cluster.leader("big", 0).await.unwrap();
     let to = from % 3 + 1;
@@ -174,5 +174,5 @@ async fn a_throttled_move_waits_until_the_throttle_is_gone() {
     configure(&address, TOPIC, "big", &[(names[0], None), (names[1], None)]);
     until("the end of the move", || (!under_way()).then_some(()));
     assert_eq!(cluster.leader("big", 0).await.unwrap(), to);
-    assert_eq!(cluster.records("big").await.unwrap().len(), 8);
+    assert_eq!(payload::read_all(&cluster, "big").await.len(), 8);
 }

@@ -17,6 +17,7 @@ mod log_dirs;
 mod metadata_log;
 mod monitoring;
 mod moving;
+mod payloads;
 mod producers;
 mod quorum;
 mod quotas;

@@ -19,6 +19,7 @@ use ottla_config::security::{ClientAuth, StoreConfig, StoreFormat, TlsConfig};
 use ottla_gate::tls::{HostCheck, TlsClient};
 use ottla_gate::{Knock, Stream};
 use ottla_harness::TestCluster;
+use ottla_integration::payload;
 use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::NewRecord;
 use ottla_security::cluster_secret;
@@ -72,16 +73,16 @@ impl Entry for Ann {
 }
 
 /// Writes one record after the other until it is told to stop; gives all that were acknowledged.
-async fn write(options: ClientOptions, name: &'static str, stop: Arc<AtomicBool>) -> Vec<String> {
+async fn write(options: ClientOptions, stop: Arc<AtomicBool>) -> Vec<String> {
     let client = Client::connect(options).await.unwrap();
     let mut producer = Producer::open(client, ProducerSettings::default()).await.unwrap();
     producer.add_topic("orders", PARTITIONS);
     let mut written = Vec::new();
     while !stop.load(Ordering::Relaxed) {
-        let value = format!("{name} {}", written.len());
+        let partition = i32::try_from(written.len()).unwrap() % PARTITIONS;
+        let value = payload::value("orders", partition, payload::SMALL);
         let record = NewRecord { value: Some(value.as_bytes()), ..NewRecord::at(Timestamp(1)) };
-        let partition = Target::Partition(i32::try_from(written.len()).unwrap() % PARTITIONS);
-        producer.push("orders", partition, record).await.unwrap();
+        producer.push("orders", Target::Partition(partition), record).await.unwrap();
         producer.flush().await.unwrap();
         written.push(value);
     }
@@ -90,11 +91,11 @@ async fn write(options: ClientOptions, name: &'static str, stop: Arc<AtomicBool>
 }
 
 /// The same on a thread of its own.
-fn begin(options: ClientOptions, name: &'static str, stop: &Arc<AtomicBool>) -> Writing {
+fn begin(options: ClientOptions, stop: &Arc<AtomicBool>) -> Writing {
     let stop = Arc::clone(stop);
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(write(options, name, stop))
+        runtime.block_on(write(options, stop))
     })
 }
 
@@ -119,6 +120,7 @@ async fn read(options: ClientOptions, count: usize) -> BTreeMap<String, usize> {
         if let Event::Records(chunk) = next.unwrap().unwrap() {
             chunk
                 .visit(|record| {
+                    payload::check(record.topic, record.partition, record.value.unwrap());
                     let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
                     *found.entry(value).or_default() += 1;
                     seen += 1;
@@ -147,13 +149,16 @@ async fn roll(cluster: &mut TestCluster, settings: &[(&str, &str)], listeners: f
 async fn a_cluster_moves_to_tls_and_passwords_while_clients_write() {
     let mut cluster = TestCluster::builder()
         .brokers(3)
-        .topic_with("orders", |topic| topic.partitions(PARTITIONS).replicas(3))
+        // The records are dated 1970: retention would delete them in a slow run.
+        .topic_with("orders", |topic| {
+            topic.partitions(PARTITIONS).replicas(3).config("retention.ms", "-1")
+        })
         .start()
         .await
         .unwrap();
     let (plain_stop, stop) = (Arc::new(AtomicBool::default()), Arc::new(AtomicBool::default()));
     let plain = ClientOptions::to(cluster.bootstrap().split(','));
-    let plain = begin(plain, "plain", &plain_stop);
+    let plain = begin(plain, &plain_stop);
 
     // Both ways in, for clients and for brokers.
     let folder = tempfile::tempdir().unwrap();
@@ -180,7 +185,7 @@ async fn a_cluster_moves_to_tls_and_passwords_while_clients_write() {
     let secured = (1..=3).map(|node| cluster.listener_of(node, "SASL_SSL").unwrap().to_owned());
     let mut options = ClientOptions::to(secured);
     options.entry = Some(Arc::new(Ann::new()));
-    let secured = begin(options.clone(), "secured", &stop);
+    let secured = begin(options.clone(), &stop);
     plain_stop.store(true, Ordering::Relaxed);
     let mut written = plain.join().unwrap();
 

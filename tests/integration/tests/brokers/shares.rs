@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ottla_harness::TestCluster;
 use ottla_integration::group::coordinator_of;
 use ottla_integration::http::{get, value};
-use ottla_integration::{Client, until};
+use ottla_integration::{Client, payload, until};
 use serde_json::{Value, json};
 
 const LIST_OFFSETS: i16 = 2;
@@ -133,8 +133,7 @@ async fn records_are_with_one_member_at_a_time() {
     let cluster = TestCluster::builder().topic("t", 1).start().await.unwrap();
     let at = cluster.bootstrap().to_owned();
     begin_early(&at);
-    let records: Vec<(&[u8], &[u8])> = vec![(b"k", b"v"); 10];
-    cluster.produce("t", 0, &records).await.unwrap();
+    payload::produce(&cluster, "t", 0, 10).await;
     let (mut one, mut two) = (Member::join(&at, "one"), Member::join(&at, "two"));
     assert_eq!(one.fetch(4, &[]), [(0, 3, 1)]);
     assert_eq!(two.fetch(4, &[]), [(4, 7, 1)]);
@@ -174,9 +173,8 @@ async fn with_full_locks() -> (TestCluster, Member) {
     let at = cluster.bootstrap().to_owned();
     begin_early(&at);
     configure(&at, "share.partition.max.record.locks", "100");
-    let records: Vec<(&[u8], &[u8])> = vec![(b"k", b"v"); 100];
     for _ in 0..2 {
-        cluster.produce("t", 0, &records).await.unwrap();
+        payload::produce(&cluster, "t", 0, 100).await;
     }
     let mut member = Member::join(&at, "m");
     assert_eq!(member.fetch(100, &[]), [(0, 99, 1)]);
@@ -204,8 +202,7 @@ async fn a_moved_group_goes_on_there_after_members_that_said_no_goodbye() {
     let cluster = builder.start().await.unwrap();
     let at = cluster.bootstrap().to_owned();
     begin_early(&at);
-    let records: Vec<(&[u8], &[u8])> = vec![(b"k", b"v"); 3];
-    cluster.produce("t", 0, &records).await.unwrap();
+    payload::produce(&cluster, "t", 0, 3).await;
     let mut one = Member::join(&at, "one");
     assert_eq!(one.fetch(10, &[]), [(0, 2, 1)]);
     assert!(one.fetch(10, &[(0, 2, ACCEPT)]).is_empty());
@@ -230,8 +227,7 @@ async fn a_group_that_begins_behind_the_end_waits_there() {
     seek(&at, 5);
     let mut member = Member::join(&at, "m");
     assert!(member.fetch(10, &[]).is_empty());
-    let records: Vec<(&[u8], &[u8])> = vec![(b"k", b"v"); 7];
-    cluster.produce("t", 0, &records).await.unwrap();
+    payload::produce(&cluster, "t", 0, 7).await;
     assert_eq!(member.fetch(10, &[]), [(5, 6, 1)]);
 }
 
@@ -286,8 +282,7 @@ async fn a_new_leader_goes_on_where_the_old_one_was() {
     let mut cluster = cluster.start().await.unwrap();
     let from = cluster.address_of(1).to_owned();
     begin_early(&from);
-    let records: Vec<(&[u8], &[u8])> = vec![(b"k", b"v"); 10];
-    cluster.produce("t", 0, &records).await.unwrap();
+    payload::produce(&cluster, "t", 0, 10).await;
     let topic = join(&from, "m");
     let lead = |cluster: &TestCluster, without: Option<i32>| {
         let living = (1..=3).filter(|id| Some(*id) != without);

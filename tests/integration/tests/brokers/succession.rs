@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use ottla_harness::TestCluster;
+use ottla_integration::payload;
 use ottla_integration::{ask, logged, start, until};
 use serde_json::{Value, json};
 
@@ -99,7 +100,7 @@ async fn a_replica_of_a_group_moves_between_directories_and_stays_who_it_is() {
     let root = tempfile::tempdir().unwrap();
     let mut cluster = with_two_directories(root.path()).await;
     let mut written = Vec::new();
-    for round in 0..2 {
+    for _ in 0..2 {
         for node in [1, 2, 3] {
             let at = cluster.address_of(node).to_owned();
             let from = held(&at)[0].0.clone();
@@ -108,7 +109,7 @@ async fn a_replica_of_a_group_moves_between_directories_and_stays_who_it_is() {
             assert_eq!(alter(&at, &to), 0, "asked twice");
             let mut done = false;
             while !done {
-                let value = format!("{round}-{node}-{}", written.len());
+                let value = payload::value("t", 0, payload::SMALL);
                 cluster.produce("t", 0, &[(b"k", value.as_bytes())]).await.unwrap();
                 written.push(value);
                 done = held(&at) == [(to.clone(), false)];

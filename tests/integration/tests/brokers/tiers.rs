@@ -11,7 +11,7 @@ use std::path::Path;
 
 use ottla_differential::batch::{self, Batch};
 use ottla_harness::{Builder, HarnessError, TestCluster};
-use ottla_integration::{ask, logged, until};
+use ottla_integration::{ask, logged, payload, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -81,7 +81,7 @@ fn produce(at: &str, batch: &Batch, transaction: Option<&str>) -> i64 {
 fn fill(at: &str, batches: i64) {
     for minute in 0..batches {
         let times = |of: &mut Batch| of.base_timestamp = batch::time() + minute * 60_000;
-        produce(at, &Batch::of(10).with(times), None);
+        produce(at, &payload::batch("t", 0, 10).with(times), None);
     }
 }
 
@@ -221,7 +221,7 @@ fn transaction(at: &str, batches: i32, is_committed: bool) -> Vec<i64> {
     });
     let mut offsets = Vec::new();
     for batch in 0..batches {
-        let batch = Batch::of(10).with(|of| {
+        let batch = payload::batch("t", 0, 10).with(|of| {
             of.producer = (id, epoch, batch * 10);
             of.attributes = 0x10;
         });

@@ -1,12 +1,12 @@
 //! A consumer of one partition that keeps the bytes.
 //!
-//! Owns: reading on until the end, and what a consumer makes of aborted transactions. Never: judges what it
-//! got.
+//! Owns: reading on until the end, and what a consumer makes of aborted transactions. Never: judges more than
+//! the order of payloads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_differential::codec::from_hex;
-use ottla_integration::{ask, until};
+use ottla_integration::{ask, payload, until};
 use ottla_protocol::records::BatchIter;
 use serde_json::{Value, json};
 
@@ -81,6 +81,7 @@ pub(crate) fn read(at: &str, from: i64, reading: Reading) -> Read {
             }
         }
     });
+    payload::assert_in_order(&payload::in_batches("t", 0, &read.batches));
     read
 }
 

@@ -1,11 +1,11 @@
 //! A member of a share group (KIP-932) that accepts all it gets.
 //!
-//! Owns: joining, and taking records until there are no more. Never: judges what it got.
+//! Owns: joining, and taking records until there are no more. Never: judges more than the order of payloads.
 
 use std::ops::RangeInclusive;
 
 use ottla_integration::group::coordinator_of;
-use ottla_integration::{Client, until};
+use ottla_integration::{Client, payload, until};
 use serde_json::{Value, json};
 
 const ALTER_CONFIGS: i16 = 44;
@@ -22,6 +22,7 @@ pub(crate) fn take_all(at: &str, group: &str, settings: &[(&str, &str)], end: i6
     let topic = join(at, group);
     let (mut client, mut epoch) = (Client::open(at), 0);
     let (mut taken, mut said) = (Vec::new(), Vec::new());
+    let mut payloads = Vec::new();
     until("the last record", || {
         let answer = client.ask(FETCH, 2, &wish(group, &topic, epoch, &said));
         epoch += 1;
@@ -29,10 +30,12 @@ pub(crate) fn take_all(at: &str, group: &str, settings: &[(&str, &str)], end: i6
         let partition = &answer["Responses"][0]["Partitions"][0];
         assert!(partition.is_null() || partition["ErrorCode"] == 0, "{answer}");
         said = acquired(partition);
+        payloads.extend(payload::acquired("t", partition));
         taken.extend(said.iter().cloned().flatten());
         // The last word on its records is said with another fetch.
         (said.is_empty() && taken.last().is_some_and(|last| *last >= end - 1)).then_some(())
     });
+    payload::assert_in_order(&payloads);
     taken
 }
 
