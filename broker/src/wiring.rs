@@ -41,6 +41,7 @@ use self::listeners::{
 use crate::access::{Access, AccessError};
 use crate::cluster::directory_failures::Early;
 use crate::cluster::groups;
+use crate::cluster::leader_log;
 use crate::cluster::membership::{Membership, MembershipError};
 use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::start::{EnterError, Entry};
@@ -295,6 +296,14 @@ impl Broker {
     async fn serve(mut self, floors: &Floors, ports: Vec<BoundListener>, early: Early) -> Self {
         let (services, tasks) = (&self.services, &mut self.tasks);
         let stopped = &floors.ground.stopping;
+        services.metadata.log_changes();
+        let (leaders, metadata) = (Arc::clone(&floors.leaders), Arc::clone(&floors.metadata));
+        tasks.spawn(leader_log::run(
+            leaders,
+            metadata,
+            Arc::clone(&services.clock),
+            stopped.clone(),
+        ));
         floors.replicas.resume_moves();
         services.access.look_through(services.metadata.image().security().acls());
         services.groups.runtime().start().await;
@@ -327,7 +336,21 @@ impl Broker {
         tasks.spawn(directories.run(stopped.clone()));
         tasks.spawn(floors.directory_failures().run(halt, early));
         self.halted = halted;
+        self.log_start();
         self
+    }
+
+    fn log_start(&self) {
+        let image = self.services.metadata.image();
+        let listeners = self.addresses.iter().map(|(name, address)| format!("{name}://{address}"));
+        tracing::info!(
+            broker = self.node_id().0,
+            cluster_id = image.cluster_id(),
+            version = env!("CARGO_PKG_VERSION"),
+            listeners = listeners.collect::<Vec<_>>().join(","),
+            topics = image.topic_count(),
+            "broker started"
+        );
     }
 
     /// What to give a client as its bootstrap address.
@@ -466,6 +489,7 @@ impl Broker {
         tracing::debug!(took = ?took(), "replication has ended");
         self.services.replicas.close(self.services.clock.now());
         tracing::debug!(took = ?took(), "logs are closed");
+        tracing::info!(broker = self.node_id().0, "broker stopped");
     }
 
     async fn end_groups(&self) {

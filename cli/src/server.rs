@@ -160,7 +160,7 @@ fn serve_until_stopped(
         let started = tokio::select! {
             started = starting => started,
             reason = stop.first() => {
-                tracing::info!(%reason, "ended before it was ready");
+                tracing::info!(%reason, "stopped before the broker was ready");
                 return Ok(Exit::Ok);
             }
         };
@@ -175,7 +175,7 @@ fn serve_until_stopped(
         footprint::forget_start();
         let halted = tokio::select! {
             reason = stop.first() => {
-                tracing::info!(%reason, "draining");
+                tracing::info!(%reason, "shutting down: draining connections");
                 None
             }
             (halted, index, _) = select_all(brokers.iter().map(Broker::halted).map(Box::pin)) => {

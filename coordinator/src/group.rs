@@ -11,6 +11,7 @@ mod classic;
 mod cleanup;
 mod consumer;
 mod effects;
+mod events;
 mod join;
 mod kind;
 mod members;

@@ -125,7 +125,7 @@ impl ControllerService {
             sessions.expired(&self.metadata.image(), now)
         };
         for change in expired.into_iter().filter(|change| change.id != me) {
-            tracing::warn!(node = %change.id, "broker is silent and is fenced");
+            tracing::warn!(node = %change.id, "fencing a broker: no heartbeat within broker.session.timeout.ms");
             if let Err(code) = self.metadata.submit(change).await {
                 tracing::warn!(%code, "the broker is not fenced");
             }
@@ -189,7 +189,9 @@ impl ControllerService {
                     let (topic_id, partition) = (topic.id, PartitionId(partition));
                     let command = CompleteReassignment { topic_id, partition, partition_epoch };
                     let complete = self.metadata.submit(command).await?;
-                    tracing::info!(topic = %topic.name, %partition, complete, %from, "reassignment");
+                    if complete {
+                        tracing::info!(topic = %topic.name, %partition, "partition reassignment completed");
+                    }
                 }
                 OrderAnswer::Accepted
             }

@@ -22,6 +22,7 @@ pub mod ended_tokens;
 pub mod forming;
 pub mod groups;
 pub mod identity;
+pub mod leader_log;
 pub mod leaders;
 pub mod log_dir_moves;
 pub mod membership;

@@ -265,8 +265,10 @@ impl Membership {
 
     async fn say(&self, intent: Going, within: Duration) {
         // Without a majority nobody can write it down, and nothing depends on it.
-        if tokio::time::timeout(within, self.beat(intent)).await.is_err() {
-            tracing::info!(?intent, "nobody is told of this: there is no controller");
+        let answer = tokio::time::timeout(within, self.beat(intent)).await;
+        // A shutdown sends two of these heartbeats; one line is enough.
+        if !matches!(answer, Ok(Some(_))) && matches!(intent, Going::Gone) {
+            tracing::info!("shutting down without notifying a controller: none is active");
         }
     }
 

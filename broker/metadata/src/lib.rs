@@ -4,6 +4,7 @@
 //! (`coordinator::metadata`), or what the rest of the broker does about an image
 //! ([`service::Audience`]).
 
+mod change_log;
 pub mod replay;
 pub mod service;
 pub mod topics;

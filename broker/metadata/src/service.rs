@@ -36,6 +36,7 @@ use tokio::sync::watch;
 
 use self::log::MetadataLog;
 pub use self::log::{METADATA_TOPIC, METADATA_TOPIC_ID};
+use crate::change_log;
 use crate::replay::ReplayError;
 use crate::topics::Topics;
 
@@ -117,6 +118,8 @@ pub struct MetadataService {
     /// Steps from one image to the next, one at a time.
     applying: tokio::sync::Mutex<()>,
     loaded: AtomicBool,
+    /// Off while the broker starts and catches up: what it reads then has happened before.
+    logs_changes: AtomicBool,
     /// The end of the published image, for those who wait for it.
     applied: watch::Sender<Offset>,
     /// How many changes were committed here, and what that took in all.
@@ -168,6 +171,7 @@ impl MetadataService {
             turn: tokio::sync::Mutex::new(()),
             applying: tokio::sync::Mutex::new(()),
             loaded: AtomicBool::new(false),
+            logs_changes: AtomicBool::new(false),
         }))
     }
 
@@ -193,6 +197,11 @@ impl MetadataService {
     pub fn set_audience(&self, audience: Arc<dyn Audience>) {
         // Only the first counts, and there is one.
         let _first = self.audience.set(audience);
+    }
+
+    /// From now on every change is logged.
+    pub fn log_changes(&self) {
+        self.logs_changes.store(true, Ordering::Release);
     }
 
     /// From now on the group says what is committed, and who may decide.
@@ -402,6 +411,9 @@ impl MetadataService {
         } else {
             (MetadataDelta::between(&before, &image), History::New)
         };
+        if self.logs_changes.load(Ordering::Acquire) {
+            change_log::log(&before, &image, &delta);
+        }
         let now = self.parts.clock.now();
         let change = Change { image: &image, delta: &delta, unseen, now };
         self.prepare(change).await;

@@ -193,8 +193,8 @@ fn warnings(config: &Configured, bound: &[(Arc<str>, SocketAddr)]) -> Vec<String
     let open = config.loaded.broker_config().map(|broker| open_listeners(&broker, bound));
     warnings.extend(open.unwrap_or_default().into_iter().map(|name| {
         format!(
-            "listener {name} is PLAINTEXT and reachable from other machines: anyone there can read and \
-             write every topic"
+            "listener {name} has no TLS or authentication and is reachable from other machines: anyone \
+             there can read and write every topic"
         )
     }));
     warnings

@@ -48,6 +48,7 @@ use matching::Looked;
 use subscriptions::Subscriptions;
 
 use super::classic::Turn;
+use super::events;
 use crate::metadata::TopicsMark;
 
 /// Of a group without a member's subscription; the first one makes it 2.
@@ -124,8 +125,25 @@ impl ConsumerGroup {
 
     /// Changes the group, and has it written.
     fn change(&mut self, turn: &mut Turn<'_>, change: Change) {
+        self.log_change(&change);
         turn.effects.records.push(change.record(&self.id));
         self.apply(change);
+    }
+
+    fn log_change(&self, change: &Change) {
+        // A member that joins has its entry before it has metadata.
+        let is_new = |id: &Arc<str>| {
+            self.members.get(id).is_none_or(|known| known.metadata == Default::default())
+        };
+        match change {
+            Change::Member(id, Some(new)) if is_new(id) => {
+                events::member_joined(&self.id, id, &new.client_id, &new.client_host);
+            }
+            Change::TargetEpoch(Some(target)) => {
+                events::rebalanced(&self.id, target.epoch, self.members.len());
+            }
+            _ => {}
+        }
     }
 
     /// Takes over what a record says, of this step or read from the log.

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use ottla_protocol::model::Uuid;
 
 use super::classic::{ClassicGroup, GroupState, JoinPhase, Member, Turn};
+use super::events;
 use super::members::millis;
 use super::record::group_record;
 use super::reply::{GroupError, JoinReply, Reply};
@@ -165,6 +166,7 @@ impl ClassicGroup {
         if self.members.is_empty() {
             self.protocol_type = Some(Arc::clone(&request.protocol_type));
         }
+        events::member_joined(&self.id, &id, &request.client_id, &request.client_host);
         self.insert(Member {
             id: Arc::clone(&id),
             instance_id: request.instance_id.clone(),
@@ -194,6 +196,7 @@ impl ClassicGroup {
         (old_id, new_id): (Arc<str>, Arc<str>),
     ) {
         let leader_before = self.leader.clone();
+        events::member_joined(&self.id, &new_id, &request.client_id, &request.client_host);
         self.replace_static(turn, &old_id, Arc::clone(&new_id));
         self.renew_session(turn, &new_id);
         self.update_member(turn, &new_id, request, token);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::classic::{ClassicGroup, GroupState, JoinPhase, Turn};
+use super::events;
 use super::record::group_record;
 use super::reply::{GroupError, Reply, SyncReply};
 use super::timers::TimerKind;
@@ -30,6 +31,7 @@ impl ClassicGroup {
         self.pending_sync.clear();
         turn.timers.cancel(&self.id, TimerKind::Sync);
         let initial = self.state == GroupState::Empty;
+        events::rebalance_started(&self.id, self.generation);
         self.transition(GroupState::PreparingRebalance, turn.now);
         if initial {
             let delay = turn.settings.initial_rebalance_delay;
@@ -87,6 +89,7 @@ impl ClassicGroup {
             .map(|m| Arc::clone(&m.id))
             .collect();
         for member_id in absent {
+            events::member_timed_out(&self.id, &member_id, &TimerKind::Join);
             self.remove(turn, &member_id);
         }
         if !self.members.is_empty() && !self.elect_joined_leader() {
@@ -99,6 +102,7 @@ impl ClassicGroup {
         self.next_generation(turn.now);
         self.new_member_added = false;
         if self.state == GroupState::Empty {
+            events::rebalanced(&self.id, self.generation, 0);
             turn.effects.records.push(group_record(&self.id, &self.to_value()));
         } else {
             self.announce_generation(turn);
@@ -113,6 +117,7 @@ impl ClassicGroup {
             return;
         }
         for member_id in std::mem::take(&mut self.pending_sync) {
+            events::member_timed_out(&self.id, &member_id, &TimerKind::Sync);
             self.remove(turn, &member_id);
         }
         self.prepare_rebalance(turn);

@@ -6,8 +6,10 @@
 use std::sync::Arc;
 
 use super::classic::{ClassicGroup, GroupState, Turn};
+use super::events;
 use super::reply::{GroupError, LeftMember};
 use super::request::{HeartbeatRequest, LeavingMember};
+use super::timers::TimerKind;
 
 impl ClassicGroup {
     pub(crate) fn on_heartbeat(
@@ -69,6 +71,9 @@ impl ClassicGroup {
             }
             Arc::clone(&leaving.member_id)
         };
+        if self.members.contains_key(&member_id) {
+            events::member_left(&self.id, &member_id);
+        }
         self.remove(turn, &member_id);
         Ok(())
     }
@@ -79,6 +84,8 @@ impl ClassicGroup {
             self.remove(turn, member_id);
             self.complete_join_if_all_are_here(turn);
         } else if self.members.get(member_id).is_some_and(|member| !member.waits_for_us()) {
+            let timer = TimerKind::Session(Arc::clone(member_id));
+            events::member_timed_out(&self.id, member_id, &timer);
             self.remove(turn, member_id);
             match self.state {
                 GroupState::CompletingRebalance | GroupState::Stable => {

@@ -12,6 +12,7 @@ use super::classic::{ClassicGroup, GroupState, Turn};
 use super::cleanup::{Owner, expire_offsets};
 use super::consumer::{Change, ConsumerGroup, ConsumerGroupState};
 use super::effects::{Effects, Order};
+use super::events;
 use super::kind::{Group, GroupKind, Groups};
 use super::offsets::{CommittedOffset, Offsets};
 use super::queries::described_nothing;
@@ -482,6 +483,7 @@ impl GroupShard {
                 self.offsets.bury(&group_id, &topic, partition, &mut effects.records);
             }
             self.drop_group(now, &group_id, effects);
+            events::deleted(&group_id);
         }
         DeletedGroup { group_id, error: checked.err() }
     }

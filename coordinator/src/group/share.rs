@@ -29,6 +29,7 @@ pub use record::{
 
 use super::classic::Turn;
 use super::consumer::{Partitions, TargetEpoch, TopicIdPartition};
+use super::events;
 use super::timers::TimerKind;
 
 const FIRST_EPOCH: i32 = 1;
@@ -77,8 +78,21 @@ impl ShareGroup {
 
     /// Changes the group, and has it written.
     fn change(&mut self, turn: &mut Turn<'_>, change: ShareChange) {
+        self.log_change(&change);
         turn.effects.records.push(change.record(&self.id));
         self.apply(change);
+    }
+
+    fn log_change(&self, change: &ShareChange) {
+        match change {
+            ShareChange::Member(id, Some(new)) if !self.members.contains_key(id) => {
+                events::member_joined(&self.id, id, &new.client_id, &new.client_host);
+            }
+            ShareChange::TargetEpoch(Some(target)) => {
+                events::rebalanced(&self.id, target.epoch, self.members.len());
+            }
+            _ => {}
+        }
     }
 
     /// Takes over what a record says, of this step or read from the log.

@@ -47,6 +47,7 @@ use topics::Configured;
 
 use super::classic::Turn;
 use super::consumer::TargetEpoch;
+use super::events;
 
 /// The type that filters and answers name this kind of group by, and its protocol.
 pub(crate) const STREAMS: &str = "streams";
@@ -126,8 +127,25 @@ impl StreamsGroup {
 
     /// Changes the group, and has it written.
     fn change(&mut self, turn: &mut Turn<'_>, change: StreamsChange) {
+        self.log_change(&change);
         turn.effects.records.push(change.record(&self.id));
         self.apply(change);
+    }
+
+    fn log_change(&self, change: &StreamsChange) {
+        // A member that joins has its entry before it has metadata.
+        let is_new = |id: &Arc<str>| {
+            self.members.get(id).is_none_or(|known| known.metadata == Default::default())
+        };
+        match change {
+            StreamsChange::Member(id, Some(new)) if is_new(id) => {
+                events::member_joined(&self.id, id, &new.client_id, &new.client_host);
+            }
+            StreamsChange::TargetEpoch(Some(target)) => {
+                events::rebalanced(&self.id, target.epoch, self.members.len());
+            }
+            _ => {}
+        }
     }
 
     /// Takes over what a record says, of this step or read from the log.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::classic::{ClassicGroup, GroupState, Turn};
+use super::events;
 use super::record::group_record;
 use super::reply::{GroupError, Reply, SyncReply};
 use super::request::SyncRequest;
@@ -85,6 +86,7 @@ impl ClassicGroup {
             return;
         }
         turn.rebalances.classic.add();
+        events::rebalanced(&self.id, self.generation, self.members.len());
         self.transition(GroupState::Stable, turn.now);
         turn.effects.records.push(group_record(&self.id, &self.to_value()));
         let waiting: Vec<(Arc<str>, ReplyToken)> = self

@@ -137,12 +137,15 @@ impl Driving {
         for event in &events {
             match event {
                 LivenessEvent::Suspected(node) => {
-                    tracing::warn!(%node, "a peer is silent and suspected to be gone");
+                    // When a whole cluster stops, some nodes are gone before the others.
+                    if !shared.is_retiring() {
+                        tracing::warn!(%node, "node {node} does not respond and is suspected to be down");
+                    }
                     shared.table.suspect(*node);
                     shared.groups.running().iter().for_each(|(_, group)| group.peer_down(*node));
                 }
                 LivenessEvent::Returned(node) => {
-                    tracing::info!(%node, "a peer is heard");
+                    tracing::info!(%node, "connected to node {node}");
                     shared.table.trust(*node);
                 }
             }

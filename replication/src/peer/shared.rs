@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -28,6 +29,8 @@ use crate::liveness::{Liveness, PeerLiveness};
 
 /// How long a clock has to be off: what a node said before one of the two stood still is read late.
 const CLOCK_OFF_FOR: Duration = Duration::from_secs(2);
+/// How long after this node's start another one may be unreachable without a warning.
+const START_GRACE: Duration = Duration::from_secs(5);
 
 /// Gives the wall clock.
 pub type WallClock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
@@ -126,6 +129,8 @@ pub(crate) struct Shared {
     told: Mutex<BTreeSet<NodeId>>,
     arrivals: Mutex<BTreeMap<NodeId, Arrivals>>,
     problems: Mutex<BTreeMap<(NodeId, Trouble), PeerProblem>>,
+    /// The problems that were logged, each with its kind.
+    logged: Mutex<BTreeMap<(NodeId, Trouble), Discriminant<PeerProblem>>>,
     random: Mutex<u64>,
     start: Instant,
     /// Appends to other brokers that were sent or answered.
@@ -180,6 +185,7 @@ impl Shared {
             told: Mutex::default(),
             arrivals: Mutex::default(),
             problems: Mutex::default(),
+            logged: Mutex::default(),
             random: Mutex::new(parts.seed ^ parts.incarnation.rotate_left(32)),
             start: Instant::now(),
             appends: AtomicU64::new(0),
@@ -381,18 +387,30 @@ impl Shared {
     }
 
     pub(crate) fn report(&self, node: NodeId, trouble: Trouble, problem: PeerProblem) {
-        let old = self.problems.lock().insert((node, trouble), problem.clone());
+        // The nodes of a cluster neither start nor stop at the same moment. The link keeps trying, so a node
+        // that stays away is reported later.
+        let is_expected = matches!(problem, PeerProblem::Unreachable { .. })
+            && (self.start.elapsed() < START_GRACE || self.is_retiring());
         // A clock's distance differs a little each time; the same trouble is told once.
-        let same_kind =
-            old.as_ref().map(std::mem::discriminant) == Some(std::mem::discriminant(&problem));
-        if !same_kind {
+        let kind = discriminant(&problem);
+        if !is_expected && self.logged.lock().insert((node, trouble), kind) != Some(kind) {
             tracing::warn!(%node, "{problem}");
         }
+        self.problems.lock().insert((node, trouble), problem);
     }
 
     pub(crate) fn settle(&self, node: NodeId, trouble: Trouble) {
-        if self.problems.lock().remove(&(node, trouble)).is_some() {
-            tracing::info!(%node, ?trouble, "the trouble with this node is over");
+        let was_known = self.problems.lock().remove(&(node, trouble)).is_some();
+        if was_known && self.logged.lock().remove(&(node, trouble)).is_some() {
+            match trouble {
+                Trouble::Clock => {
+                    tracing::info!(%node, "the clock of node {node} is in sync again")
+                }
+                Trouble::Reaching => tracing::info!(%node, "node {node} is reachable again"),
+                Trouble::BeingReached => {
+                    tracing::info!(%node, "connections from node {node} are accepted again");
+                }
+            }
         }
     }
 

@@ -131,13 +131,19 @@ pub async fn leave_all(cluster: &Cluster, metadata: &MetadataService, clock: &Cl
             stream::iter(&led).for_each_concurrent(side_by_side(led.len()), leave).await;
         }
         let took = clock.now().mono.since(began);
-        tracing::info!(partitions = led, ?took, "others lead now what this broker led");
+        let kept = cluster.groups.led().len();
+        if led > kept {
+            tracing::info!(partitions = led - kept, ?took, "moved leadership to other brokers");
+        }
+        if kept > 0 {
+            tracing::info!(partitions = kept, "no other broker can take over leadership");
+        }
         leave(cluster, metadata, &cluster.metadata).await;
     };
     let within = WITHIN + LONGER_FOR_EACH * u32::try_from(led).unwrap_or(u32::MAX);
     if tokio::time::timeout(within, leaving).await.is_err() {
         let left = cluster.groups.led().len();
-        tracing::warn!(left, "not everything was handed over in time");
+        tracing::warn!(partitions = left, "timed out moving leadership to other brokers");
     }
 }
 

@@ -13,6 +13,7 @@ use super::GroupShard;
 use crate::group::classic::{GroupState, Turn};
 use crate::group::consumer::{Change, ConsumerGroup, LEAVES_FOR_A_WHILE};
 use crate::group::effects::Effects;
+use crate::group::events;
 use crate::group::kind::Group;
 use crate::group::record::{GroupValue, group_record, group_tombstone};
 use crate::group::reply::{
@@ -115,6 +116,7 @@ impl GroupShard {
             }));
         };
         let member_id = group.leaving(request)?;
+        events::member_left(id, &member_id);
         if request.member_epoch == LEAVES_FOR_A_WHILE {
             group.pause(&mut turn, &member_id);
         } else {
@@ -182,7 +184,7 @@ impl GroupShard {
     ) {
         let expired = self.groups.get::<ConsumerGroup>(id).and_then(|group| group.expires(kind));
         if let Some(member) = expired {
-            tracing::info!(group = %id, %member, ?kind, "a consumer is given up");
+            events::member_timed_out(id, &member, kind);
             self.dismiss(now, id, &[member], effects);
         }
     }
@@ -300,6 +302,7 @@ impl GroupShard {
         ids.sort();
         ids.dedup();
         if !ids.is_empty() {
+            ids.iter().for_each(|member| events::member_left(&request.group_id, member));
             self.dismiss(now, &request.group_id, &ids, effects);
         }
         Some(answers)

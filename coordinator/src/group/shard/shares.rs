@@ -10,6 +10,7 @@ use ottla_protocol::model::Now;
 use super::GroupShard;
 use crate::group::classic::Turn;
 use crate::group::effects::Effects;
+use crate::group::events;
 use crate::group::reply::{DescribedShareGroup, GroupError, Refusal, Reply, ShareBeat};
 use crate::group::request::{ShareHeartbeat, ShareInput};
 use crate::group::share::{ShareBeginning, ShareChange, ShareGroup, SharePartitions};
@@ -120,6 +121,7 @@ impl GroupShard {
             if !group.members.contains_key(member) {
                 return Err(group.unknown_member(member));
             }
+            events::member_left(id, member);
             group.dismiss(&mut turn, member);
             return Ok(ShareBeat {
                 member_id: Arc::clone(member),
@@ -146,6 +148,7 @@ impl GroupShard {
         if let Some((group, mut turn)) = self.turn::<ShareGroup>(now, id, effects)
             && let Some(member) = group.expires(kind)
         {
+            events::member_timed_out(id, &member, kind);
             group.dismiss(&mut turn, &member);
         }
     }

@@ -11,6 +11,7 @@ use super::record::{StreamsChange, StreamsEpoch};
 use super::{HeldTasks, StreamsGroup};
 use crate::group::classic::Turn;
 use crate::group::consumer::TargetEpoch;
+use crate::group::events;
 use crate::group::members::millis;
 use crate::group::reply::Refusal;
 use crate::group::timers::TimerKind;
@@ -32,6 +33,7 @@ impl StreamsGroup {
         if request.shutdown_application {
             self.ended_by.get_or_insert_with(|| Arc::clone(id));
         }
+        events::member_left(&self.id, id);
         if request.member_epoch == LEAVES_FOR_A_WHILE {
             self.pause(turn, id);
         } else {
@@ -109,7 +111,7 @@ impl StreamsGroup {
             TimerKind::Sync | TimerKind::JoinAgain(_) | TimerKind::SyncAgain(_) => return,
         };
         if self.members.contains_key(member) {
-            tracing::info!(group = %self.id, %member, ?kind, "a thread of an application is given up");
+            events::member_timed_out(&self.id, member, kind);
             self.dismiss(turn, member);
         }
     }
