@@ -14,8 +14,8 @@ COPY --from=build /src/target/release/ottla /usr/local/bin/ottla
 RUN useradd --uid 1000 --gid 0 --home-dir /var/lib/ottla ottla \
  && mkdir -p /opt/kafka/bin /opt/kafka/config /opt/bitnami /mnt/shared/config /etc/kafka/secrets \
         /var/lib/ottla /var/lib/kafka/data /bitnami/kafka/data \
- && for script in broker-api-versions cluster console-consumer console-producer consumer-groups \
-        server-start storage topics; do \
+ && for script in acls broker-api-versions cluster configs console-consumer console-producer consumer-groups \
+        get-offsets metadata-quorum server-start storage topics; do \
         ln -s /usr/local/bin/kafka-script /usr/local/bin/kafka-$script; \
         ln -s /usr/local/bin/kafka-script /usr/local/bin/kafka-$script.sh; \
         ln -s /usr/local/bin/kafka-script /opt/kafka/bin/kafka-$script.sh; \

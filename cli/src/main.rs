@@ -22,6 +22,7 @@ mod file;
 mod group;
 mod help;
 mod interruption;
+mod kafka_tools;
 mod log;
 mod output;
 mod partition;
@@ -56,6 +57,9 @@ use settings::{Given, Settings};
 
 fn main() -> ExitCode {
     let began = std::time::Instant::now();
+    if let Some(exit) = kafka_tools::main() {
+        return exit;
+    }
     let cli = match Cli::of_process() {
         Ok(cli) => cli,
         Err(error) => return refuse_arguments(&error).into(),

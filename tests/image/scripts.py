@@ -5,21 +5,30 @@ from container import Container
 
 AT = "--bootstrap-server=localhost:9092"
 # A pod learns its number only when it starts.
-START = """exec kafka-server-start.sh /opt/kafka/config/server.properties \
+START = """kafka-storage format -t 4L6g3nShT-eMCtK--X86sw -c /opt/kafka/config/server.properties && exec kafka-server-start.sh /opt/kafka/config/server.properties \
 --override node.id=${HOSTNAME##*-} --override=log.dirs=/var/lib/kafka/data"""
 
 # Words, input, exit code and a part of what is said.
 CALLS = [
     (["kafka-topics", AT, "--create", "--topic=t", "--config=retention.ms=-1"], None, 0, "Created topic t."),
     (["kafka-topics.sh", "--list", "--bootstrap-server", "localhost:9092"], None, 0, "t\n"),
-    (["kafka-topics", AT, "--alter", "--topic", "t"], None, 2, "--alter is not among"),
+    (["kafka-topics", AT, "--alter", "--topic", "t", "--delete-config", "a"], None, 1, "--delete-config is not supported"),
+    (["kafka-topics", AT, "--describe", "--topic", "t"], None, 0, "\tTopic: t\tPartition: 0\tLeader: 3\t"),
     (["kafka-console-producer", AT, "--topic", "t", "--property", "parse.key=true", "--property", "key.separator=:"], "k:one\r\n", 0, ""),
     (["kafka-console-consumer", AT, "--topic", "t", "--group", "g", "--from-beginning", "--max-messages", "1"], None, 0, "one\n"),
-    (["kafka-console-consumer", AT, "--topic", "t", "--timeout-ms", "1"], None, 2, "--timeout-ms is not among"),
+    (["kafka-console-consumer", AT, "--topic", "t", "--timeout-ms", "1"], None, 0, ""),
+    (["kafka-get-offsets.sh", AT, "--topic", "t"], None, 0, "t:0:1\n"),
+    (["/opt/kafka/bin/kafka-configs.sh", AT, "--describe", "--topic", "t"], None, 0, "  retention.ms=-1 "),
+    (["kafka-metadata-quorum", AT, "describe", "--status"], None, 0, "4L6g3nShT-eMCtK--X86sw"),
+    (["kafka-acls", AT, "--list"], None, 1, "Authorizer"),
     (["kafka-consumer-groups", AT, "--list"], None, 0, "g\n"),
-    (["kafka-broker-api-versions", AT], None, 0, "(id: 3)"),
+    (["kafka-broker-api-versions", AT], None, 0, ":9092 (id: 3 rack: null isFenced: false) -> (\n"),
+    (["cub", "kafka-ready", "1", "30", "-b", "localhost:9092"], None, 0, ""),
+    (["cub", "kafka-ready", "-b", "localhost:9092", "2", "1"], None, 1, ""),
+    (["nc", "-z", "localhost", "9092", "-w", "5"], None, 0, ""),
+    (["nc", "-zw5", "localhost", "9091"], None, 1, ""),
     (["kafka-storage", "format", "-t", "x", "-c", "x"], None, 0, ""),
-    (["kafka-storage", "format", "-t", "x", "-c", "x", "--add-scram", "SCRAM-SHA-256=[name=app,password=x]"], None, 2, "ottla user set"),
+    (["kafka-storage", "format", "-t", "x", "-c", "x", "--add-scram", "SCRAM-SHA-256=[name=app,password=x]"], None, 1, "ottla user set"),
 ]
 
 
@@ -34,5 +43,6 @@ def check(image):
         for words, text, wanted, part in CALLS:
             code, said = container.execute(words, text)
             assert (code, part in said) == (wanted, True), f"{' '.join(words)}: exit {code}, {said!r}"
+        container.wait_for("Kafka Server started")
     finally:
         container.stop()

@@ -19,8 +19,8 @@ pub(super) fn start(levels: Option<&str>, default: &str) -> Result<(), Failure> 
     if !text.contains("openraft") {
         // What concerns an operator is said by the broker in its own words.
         text.push_str(",openraft=error");
-        // It calls it an error when a group stops while a call waits, as at a shutdown without a majority. The
-        // caller gets that error, and a group that fails logs it by itself.
+        // It calls it an error when a group stops while a call waits, as at a shutdown without a majority.
+        // The caller gets that error, and a group that fails logs it by itself.
         text.push_str(",openraft::raft::raft_inner=off");
     }
     let filter: Targets = text.parse().map_err(|_| {

@@ -4,8 +4,10 @@
 
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
+mod broker_log;
 mod certificates;
 mod doctor;
+mod kafka_tools;
 mod lifetime;
 mod members;
 mod offline;

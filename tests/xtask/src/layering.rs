@@ -136,6 +136,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             BROKER,
             OFFLINE,
             CLIENT,
+            EXPRESSIONS,
             TESTKIT,
             WORDS,
         ],

@@ -1,0 +1,311 @@
+//! `kafka-acls`: add, remove and list ACLs.
+//!
+//! Invariant: nothing is removed without `--force`; there is nobody to ask in a container.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use ottla_client::{Client, text};
+use ottla_security::acl::{ANY, CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind};
+
+use super::error::{Outcome, ToolError, check};
+use super::options::{Options, Spec};
+use super::output::{joined, out};
+
+pub(super) const SPEC: Spec = Spec {
+    values: "topic group transactional-id delegation-token user-principal resource-pattern-type operation \
+             allow-principal deny-principal allow-host deny-host principal",
+    flags: "add remove list cluster producer consumer idempotent force",
+    ..Spec::NONE
+};
+const RESOURCE_OPTIONS: &str = "topic group transactional-id delegation-token user-principal cluster resource-pattern-type force";
+/// In a filter: any value, and every pattern that applies to a name.
+const FILTER_ANY: i8 = 1;
+const FILTER_MATCH: i8 = 2;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Resource {
+    kind: ResourceKind,
+    name: String,
+    pattern: i8,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Entry {
+    principal: String,
+    host: String,
+    operation: Operation,
+    permission: Permission,
+}
+
+type Acls = BTreeMap<Resource, BTreeSet<Entry>>;
+
+impl Resource {
+    fn text(&self) -> String {
+        let pattern = PatternKind::from_id(self.pattern).map_or("UNKNOWN", PatternKind::name);
+        format!(
+            "`ResourcePattern(resourceType={}, name={}, patternType={pattern})`",
+            self.kind, self.name
+        )
+    }
+}
+
+fn lines<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
+    let line = |Entry { principal, host, operation, permission }: &Entry| {
+        format!(
+            "\t(principal={principal}, host={host}, operation={operation}, permissionType={permission})\n"
+        )
+    };
+    joined(entries.into_iter().map(line), "")
+}
+
+pub(super) async fn run(options: &Options) -> Outcome {
+    let action = options.one_of("add remove list")?;
+    let resources = resources(options)?;
+    if action == "list" {
+        options.only(action, &format!("{RESOURCE_OPTIONS} principal"))?;
+        return list(&*options.client().await?, &resources, &options.all("principal")).await;
+    }
+    let allowed = match options.has("producer") || options.has("consumer") {
+        true => "producer consumer idempotent",
+        false => "operation deny-principal deny-host",
+    };
+    options.only(action, &format!("{RESOURCE_OPTIONS} allow-principal allow-host {allowed}"))?;
+    let acls = wanted(options, resources)?;
+    if action == "add" {
+        return add(&*options.client().await?, &acls).await;
+    }
+    if !options.has("force") {
+        return Err(ToolError::usage("--remove needs --force"));
+    }
+    remove(&*options.client().await?, &acls).await
+}
+
+fn resources(options: &Options) -> Outcome<Vec<Resource>> {
+    let pattern = match &*options.one("resource-pattern-type")?.unwrap_or("literal").to_lowercase()
+    {
+        "literal" => PatternKind::Literal.id(),
+        "prefixed" => PatternKind::Prefixed.id(),
+        "any" if !options.has("add") => FILTER_ANY,
+        "match" if !options.has("add") => FILTER_MATCH,
+        other => {
+            return Err(ToolError::usage(format!(
+                "--resource-pattern-type {other} cannot be used here"
+            )));
+        }
+    };
+    let mut all = Vec::new();
+    for (option, kind) in [
+        ("topic", ResourceKind::Topic),
+        ("group", ResourceKind::Group),
+        ("transactional-id", ResourceKind::TransactionalId),
+        ("delegation-token", ResourceKind::DelegationToken),
+        ("user-principal", ResourceKind::User),
+    ] {
+        all.extend(options.all(option).iter().map(|name| Resource {
+            kind,
+            name: name.trim().to_owned(),
+            pattern,
+        }));
+    }
+    if options.has("cluster") || options.has("idempotent") {
+        all.push(Resource {
+            kind: ResourceKind::Cluster,
+            name: CLUSTER_NAME.to_owned(),
+            pattern: PatternKind::Literal.id(),
+        });
+    }
+    Ok(all)
+}
+
+fn operations(options: &Options, kind: ResourceKind) -> Outcome<Vec<Operation>> {
+    use Operation::{All, Create, Describe, IdempotentWrite, Read, Write};
+    let (is_producer, is_consumer) = (options.has("producer"), options.has("consumer"));
+    if is_producer || is_consumer {
+        let roles = [
+            (is_producer, ResourceKind::Topic, &[Write, Describe, Create][..]),
+            (is_producer, ResourceKind::TransactionalId, &[Write, Describe]),
+            (is_producer && options.has("idempotent"), ResourceKind::Cluster, &[IdempotentWrite]),
+            (is_consumer, ResourceKind::Topic, &[Read, Describe]),
+            (is_consumer, ResourceKind::Group, &[Read]),
+        ];
+        let all: Vec<_> = roles
+            .iter()
+            .filter(|role| role.0 && role.1 == kind)
+            .flat_map(|role| role.2)
+            .copied()
+            .collect();
+        return if all.is_empty() {
+            Err(ToolError::usage(format!("this role has no operation on a {kind}")))
+        } else {
+            Ok(all)
+        };
+    }
+    let plain = |name: &str| name.trim().replace('_', "").to_lowercase();
+    let named = |name: &&str| {
+        let found = Operation::ALL.iter().find(|known| plain(known.name()) == plain(name));
+        found.copied().ok_or_else(|| ToolError::usage(format!("there is no operation {name}")))
+    };
+    if options.has("operation") {
+        options.all("operation").iter().map(named).collect()
+    } else {
+        Ok(vec![All])
+    }
+}
+
+/// The entries that the options name for each resource; none without a principal.
+fn wanted(options: &Options, resources: Vec<Resource>) -> Outcome<Acls> {
+    let lacks = |role, resource| options.has(role) && !options.has(resource);
+    if resources.is_empty()
+        || lacks("producer", "topic")
+        || lacks("consumer", "topic")
+        || lacks("consumer", "group")
+    {
+        return Err(ToolError::usage(
+            "name a resource: --producer needs --topic, --consumer needs --topic and --group",
+        ));
+    }
+    // Otherwise `--remove --operation Read` would remove every ACL of the resource.
+    let is_narrowed = ["operation", "allow-host", "deny-host", "producer", "consumer", "add"]
+        .iter()
+        .any(|name| options.has(name));
+    if is_narrowed && !options.has("allow-principal") && !options.has("deny-principal") {
+        return Err(ToolError::usage("give --allow-principal or --deny-principal"));
+    }
+    let mut acls = Acls::new();
+    for resource in resources {
+        let operations = operations(options, resource.kind)?;
+        let entries = acls.entry(resource).or_default();
+        for (word, permission) in [("allow", Permission::Allow), ("deny", Permission::Deny)] {
+            let hosts = Some(options.all(&format!("{word}-host")))
+                .filter(|hosts| !hosts.is_empty())
+                .unwrap_or_else(|| vec![ANY]);
+            for principal in options.all(&format!("{word}-principal")) {
+                let pairs = hosts
+                    .iter()
+                    .flat_map(|host| operations.iter().map(move |operation| (host, *operation)));
+                entries.extend(pairs.map(|(host, operation)| Entry {
+                    principal: principal.trim().to_owned(),
+                    host: host.trim().to_owned(),
+                    operation,
+                    permission,
+                }));
+            }
+        }
+    }
+    Ok(acls)
+}
+
+/// The cluster's ACLs on what `filter` matches; all without one.
+async fn existing(client: &Client, filter: Option<&Resource>) -> Outcome<Acls> {
+    let request = DescribeAclsRequest::default()
+        .with_resource_type_filter(filter.map_or(FILTER_ANY, |resource| resource.kind.id()))
+        .with_resource_name_filter(filter.map(|resource| text(&resource.name)))
+        .with_pattern_type_filter(filter.map_or(FILTER_ANY, |resource| resource.pattern))
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(FILTER_ANY)
+        .with_permission_type(FILTER_ANY);
+    let response = client.any(|_| request.clone()).await?;
+    check(response.error_code, response.error_message.as_deref())?;
+    let mut acls = Acls::new();
+    for found in response.resources {
+        let Some(kind) = ResourceKind::from_id(found.resource_type) else { continue };
+        let entries = found.acls.iter().filter_map(|acl| {
+            let (operation, permission) =
+                (Operation::from_id(acl.operation)?, Permission::from_id(acl.permission_type)?);
+            Some(Entry {
+                principal: acl.principal.to_string(),
+                host: acl.host.to_string(),
+                operation,
+                permission,
+            })
+        });
+        acls.entry(Resource {
+            kind,
+            name: found.resource_name.to_string(),
+            pattern: found.pattern_type,
+        })
+        .or_default()
+        .extend(entries);
+    }
+    Ok(acls)
+}
+
+async fn list(client: &Client, resources: &[Resource], principals: &[&str]) -> Outcome {
+    let mut acls = if resources.is_empty() { existing(client, None).await? } else { Acls::new() };
+    for resource in resources {
+        acls.extend(existing(client, Some(resource)).await?);
+    }
+    let print = |principal: Option<&str>| {
+        for (resource, entries) in &acls {
+            let lines =
+                lines(entries.iter().filter(|entry| {
+                    principal.is_none_or(|principal| principal == entry.principal)
+                }));
+            if !lines.is_empty() {
+                out(format!("Current ACLs for resource {}:\n{lines}", resource.text()));
+            }
+        }
+    };
+    if principals.is_empty() {
+        print(None);
+    }
+    for principal in principals {
+        out(format!("ACLs for principal `{principal}`"));
+        print(Some(principal));
+    }
+    Ok(())
+}
+
+async fn add(client: &Client, acls: &Acls) -> Outcome {
+    for (resource, entries) in acls {
+        out(format!("Adding ACLs for resource {}: \n {}", resource.text(), lines(entries)));
+        let creation = |entry: &Entry| {
+            AclCreation::default()
+                .with_resource_type(resource.kind.id())
+                .with_resource_name(text(&resource.name))
+                .with_resource_pattern_type(resource.pattern)
+                .with_principal(text(&entry.principal))
+                .with_host(text(&entry.host))
+                .with_operation(entry.operation.id())
+                .with_permission_type(entry.permission.id())
+        };
+        let response = client
+            .any(|_| {
+                CreateAclsRequest::default().with_creations(entries.iter().map(creation).collect())
+            })
+            .await?;
+        response
+            .results
+            .iter()
+            .try_for_each(|result| check(result.error_code, result.error_message.as_deref()))?;
+    }
+    Ok(())
+}
+
+async fn remove(client: &Client, acls: &Acls) -> Outcome {
+    let filter = |resource: &Resource, entry: Option<&Entry>| {
+        DeleteAclsFilter::default()
+            .with_resource_type_filter(resource.kind.id())
+            .with_resource_name_filter(Some(text(&resource.name)))
+            .with_pattern_type_filter(resource.pattern)
+            .with_principal_filter(entry.map(|entry| text(&entry.principal)))
+            .with_host_filter(entry.map(|entry| text(&entry.host)))
+            .with_operation(entry.map_or(FILTER_ANY, |entry| entry.operation.id()))
+            .with_permission_type(entry.map_or(FILTER_ANY, |entry| entry.permission.id()))
+    };
+    let mut filters = Vec::new();
+    for (resource, entries) in acls {
+        filters.extend(entries.is_empty().then(|| filter(resource, None)));
+        filters.extend(entries.iter().map(|entry| filter(resource, Some(entry))));
+    }
+    let response =
+        client.any(|_| DeleteAclsRequest::default().with_filters(filters.clone())).await?;
+    response
+        .filter_results
+        .iter()
+        .try_for_each(|result| check(result.error_code, result.error_message.as_deref()))
+}

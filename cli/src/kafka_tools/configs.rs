@@ -1,0 +1,200 @@
+//! `kafka-configs`: the configs of topics, brokers and groups; SCRAM credentials and quotas (`clients`).
+
+mod clients;
+
+use std::collections::BTreeMap;
+
+use ottla_client::Client;
+use ottla_client::admin::Effect;
+use ottla_client::configs::{self, Change, ConfigEntry, Resource};
+use ottla_client::groups;
+
+use super::error::{Outcome, ToolError, check};
+use super::options::{Options, Spec, number};
+use super::output::{joined, out};
+
+pub(super) const SPEC: Spec = Spec {
+    values: "entity-type entity-name topic broker group user client ip add-config add-config-file delete-config",
+    flags: "describe alter all entity-default broker-defaults user-defaults client-defaults ip-defaults",
+    ..Spec::NONE
+};
+/// Each has an option of its name, and is an entity type with an `s`.
+const KINDS: [&str; 6] = ["topic", "broker", "group", "user", "client", "ip"];
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Name<'a> {
+    One(&'a str),
+    Default,
+    Every,
+}
+
+/// A new value for each key; `None` deletes it.
+type Changes = BTreeMap<String, Option<String>>;
+
+pub(super) async fn run(options: &Options) -> Outcome {
+    let is_alter = options.one_of("describe alter")? == "alter";
+    let (kind, name) = entity(options)?;
+    let changes = changes(options)?;
+    if is_alter == changes.is_empty() || (is_alter && (name == Name::Every || options.has("all"))) {
+        return Err(ToolError::usage(
+            "--add-config, --add-config-file and --delete-config go with --alter, which needs one of them and one entity",
+        ));
+    }
+    let client = options.client().await?;
+    match (kind, is_alter) {
+        ("user" | "client" | "ip", false) => return clients::describe(&client, kind, name).await,
+        (_, false) => return describe(&client, kind, name, options.has("all")).await,
+        ("user" | "client" | "ip", true) => clients::alter(&client, kind, name, &changes).await?,
+        (_, true) => {
+            let change = |(key, value): (String, Option<String>)| {
+                (key, value.map_or(Change::Delete, Change::Set))
+            };
+            let changes: Vec<_> = changes.into_iter().map(change).collect();
+            let result =
+                configs::alter(&client, &resource(kind, name)?, &changes, Effect::Apply).await?;
+            check(result.code.code(), result.words.as_deref())?;
+        }
+    }
+    match name {
+        Name::One(name) => out(format!("Completed updating config for {kind} {name}.")),
+        _ => out(format!("Completed updating default config for {kind}s in the cluster.")),
+    }
+    Ok(())
+}
+
+fn entity(options: &Options) -> Outcome<(&'static str, Name<'_>)> {
+    let mut entities = Vec::new();
+    for kind in KINDS {
+        entities.extend(options.all(kind).into_iter().map(|name| (kind, Name::One(name))));
+        entities.extend(options.has(&format!("{kind}-defaults")).then_some((kind, Name::Default)));
+    }
+    let mut names: Vec<Name<'_>> = options.all("entity-name").into_iter().map(Name::One).collect();
+    names.extend(options.has("entity-default").then_some(Name::Default));
+    for given in options.all("entity-type") {
+        let kind = KINDS.into_iter().find(|kind| given.strip_suffix('s') == Some(kind));
+        let kind = kind.ok_or_else(|| {
+            ToolError::usage(format!(
+                "--entity-type {given} is not supported; these are: {}s",
+                KINDS.join("s, ")
+            ))
+        })?;
+        entities.push((kind, names.pop().unwrap_or(Name::Every)));
+    }
+    match entities[..] {
+        [(_, Name::One(""))] => Err(ToolError::usage("an entity's name cannot be empty")),
+        [entity] if names.is_empty() => Ok(entity),
+        _ => Err(ToolError::usage(
+            "name exactly one entity; `ottla quota` sets the quota of a user and a client together",
+        )),
+    }
+}
+
+fn changes(options: &Options) -> Outcome<Changes> {
+    let from_file = options.properties("add-config-file", "")?;
+    let mut changes: Changes =
+        from_file.into_iter().map(|(key, value)| (key, Some(value))).collect();
+    for pair in options.all("add-config").into_iter().flat_map(split_outside_brackets) {
+        let (key, value) = pair
+            .split_once('=')
+            .ok_or_else(|| ToolError::usage("--add-config: write key=value,key=[value,value]"))?;
+        let value = value.trim();
+        let value =
+            value.strip_prefix('[').and_then(|value| value.strip_suffix(']')).unwrap_or(value);
+        changes.insert(key.trim().to_owned(), Some(value.to_owned()));
+    }
+    for key in
+        options.all("delete-config").into_iter().flat_map(|keys| keys.split(',')).map(str::trim)
+    {
+        if changes.insert(key.to_owned(), None).flatten().is_some() {
+            return Err(ToolError::usage(format!("{key} cannot be both added and deleted")));
+        }
+    }
+    Ok(changes)
+}
+
+fn split_outside_brackets(text: &str) -> Vec<&str> {
+    let mut is_inside = false;
+    let is_separator = |c: char| {
+        is_inside = c == '[' || (is_inside && c != ']');
+        c == ',' && !is_inside
+    };
+    text.split(is_separator).filter(|pair| !pair.is_empty()).collect()
+}
+
+fn resource(kind: &str, name: Name<'_>) -> Outcome<Resource> {
+    match (kind, name) {
+        ("topic", Name::One(name)) => Ok(Resource::Topic(name.to_owned())),
+        ("group", Name::One(name)) => Ok(Resource::Group(name.to_owned())),
+        ("broker", Name::One(id)) => Ok(Resource::Broker(Some(number("entity-name", id)?))),
+        ("broker", _) => Ok(Resource::Broker(None)),
+        _ => Err(ToolError::usage(format!("{kind}s have no default entity"))),
+    }
+}
+
+async fn describe(client: &Client, kind: &str, name: Name<'_>, shows_all: bool) -> Outcome {
+    let existing: Vec<String> = match kind {
+        "topic" => {
+            client.metadata(None).await?.topics.into_iter().map(|topic| topic.name).collect()
+        }
+        "broker" => client
+            .metadata(Some(&[]))
+            .await?
+            .brokers
+            .iter()
+            .map(|broker| broker.id.to_string())
+            .collect(),
+        _ => groups::list(client).await?.into_iter().map(|group| group.id).collect(),
+    };
+    let names: Vec<Name<'_>> = match name {
+        Name::Every => existing
+            .iter()
+            .map(|name| Name::One(name))
+            .chain((kind == "broker").then_some(Name::Default))
+            .collect(),
+        name => vec![name],
+    };
+    for name in names {
+        let resource = resource(kind, name)?;
+        let is_missing =
+            matches!(name, Name::One(name) if !existing.iter().any(|known| known == name));
+        // A group may have configs before it exists.
+        let mut entries = if is_missing && kind != "group" {
+            Vec::new()
+        } else {
+            configs::describe(client, &resource).await?
+        };
+        let own =
+            if name == Name::Default { "DEFAULT_BROKER".to_owned() } else { kind.to_uppercase() };
+        let is_dynamic = |entry: &ConfigEntry| entry.source == format!("DYNAMIC_{own}_CONFIG");
+        if is_missing && !entries.iter().any(is_dynamic) {
+            out(format!(
+                "The {kind} '{}' doesn't exist and doesn't have dynamic config.",
+                resource.name()
+            ));
+            continue;
+        }
+        entries.retain(|entry| shows_all || is_dynamic(entry));
+        match name {
+            Name::One(name) => out(format!(
+                "{} configs for {kind} {name} are:",
+                if shows_all { "All" } else { "Dynamic" }
+            )),
+            _ => out("Default configs for brokers in the cluster are:"),
+        }
+        entries.iter().for_each(|entry| out(line(entry)));
+    }
+    Ok(())
+}
+
+fn line(entry: &ConfigEntry) -> String {
+    let synonyms = entry.synonyms.iter().map(|other| {
+        format!("{}:{}={}", other.source, other.name, other.value.as_deref().unwrap_or("null"))
+    });
+    let value = entry.value.as_deref().unwrap_or("null");
+    format!(
+        "  {}={value} sensitive={} synonyms={{{}}}",
+        entry.name,
+        entry.sensitive,
+        joined(synonyms, ", ")
+    )
+}

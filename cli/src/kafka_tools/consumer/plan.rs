@@ -1,0 +1,122 @@
+//! What the options of `kafka-console-consumer` ask for, checked before it connects.
+
+use std::time::Duration;
+
+use ottla_client::fetcher::{FetchSettings, OutOfRange};
+use ottla_client::member::MemberSettings;
+use ottla_client::offsets::{EARLIEST, Isolation, LATEST};
+
+use crate::kafka_tools::error::{Outcome, ToolError};
+use crate::kafka_tools::options::{Options, number};
+use crate::kafka_tools::topic_filter::TopicFilter;
+use crate::settings::Settings;
+
+#[derive(Debug)]
+pub(super) enum Topics {
+    Named(String),
+    Matching(TopicFilter),
+}
+
+/// What the options ask for.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) topics: Topics,
+    pub(super) partition: Option<i32>,
+    /// An offset, [`EARLIEST`] or [`LATEST`]; `None` with `auto.offset.reset=none`.
+    pub(super) start: Option<i64>,
+    pub(super) idle_timeout: Option<Duration>,
+    pub(super) fetch: FetchSettings,
+    pub(super) heartbeat: Duration,
+    /// `None` without `enable.auto.commit`.
+    pub(super) commit_interval: Option<Duration>,
+    /// Without its topics.
+    pub(super) member: Option<MemberSettings>,
+}
+
+pub(super) fn plan(options: &Options, settings: &Settings) -> Outcome<Plan> {
+    let topics = match options.one_of("topic include")? {
+        "topic" => Topics::Named(options.required("topic")?.to_owned()),
+        _ => Topics::Matching(TopicFilter::regex(options.required("include")?)?),
+    };
+    let group = options.one("group")?.or_else(|| settings.get("group.id"));
+    let partition = options.number("partition")?;
+    if partition.is_some() && (group.is_some() || options.has("include")) {
+        return Err(ToolError::usage("--partition needs --topic, and cannot be used with a group"));
+    }
+    if options.has("offset") && (partition.is_none() || options.has("from-beginning")) {
+        return Err(ToolError::usage(
+            "--offset needs --partition, and cannot be used with --from-beginning",
+        ));
+    }
+    let (start, on_out_of_range) = start(options, settings)?;
+    let isolation = match settings.get("isolation.level") {
+        None | Some("read_uncommitted") => Isolation::ReadUncommitted,
+        Some("read_committed") => Isolation::ReadCommitted,
+        Some(other) => {
+            return Err(ToolError::usage(format!("there is no isolation level {other}")));
+        }
+    };
+    let (session_timeout, rebalance_timeout) = (
+        settings.millis("session.timeout.ms", 45_000)?,
+        settings.millis("max.poll.interval.ms", 60_000)?,
+    );
+    let instance = settings.get("group.instance.id").map(str::to_owned);
+    let commits = settings.switch("enable.auto.commit")?.unwrap_or(true);
+    let commit_interval =
+        settings.millis("auto.commit.interval.ms", 5_000)?.max(Duration::from_millis(1));
+    Ok(Plan {
+        topics,
+        partition,
+        start,
+        idle_timeout: options
+            .number::<i32>("timeout-ms")?
+            .and_then(|ms| u64::try_from(ms).ok())
+            .map(Duration::from_millis),
+        fetch: FetchSettings {
+            isolation,
+            on_out_of_range,
+            max_bytes: settings.bytes("fetch.max.bytes", 16 << 20)?,
+            partition_max_bytes: settings.bytes("max.partition.fetch.bytes", 1 << 20)?,
+            min_bytes: settings.bytes("fetch.min.bytes", 1)?,
+            max_wait: settings.millis("fetch.max.wait.ms", 500)?,
+        },
+        heartbeat: settings.millis("heartbeat.interval.ms", 3_000)?,
+        commit_interval: commits.then_some(commit_interval),
+        member: group.map(|group| MemberSettings {
+            group: group.to_owned(),
+            topics: Vec::new(),
+            instance,
+            session_timeout,
+            rebalance_timeout,
+        }),
+    })
+}
+
+/// Where a partition without a committed offset is read from, and what happens beyond its log.
+fn start(options: &Options, settings: &Settings) -> Outcome<(Option<i64>, OutOfRange)> {
+    let (reset, on_out_of_range) =
+        match (settings.get("auto.offset.reset"), options.has("from-beginning")) {
+            (Some("earliest" | "smallest" | "beginning"), _) | (None, true) => {
+                (Some(EARLIEST), OutOfRange::ToStart)
+            }
+            (Some("latest" | "largest" | "end") | None, false) => (Some(LATEST), OutOfRange::ToEnd),
+            (Some("none" | "error"), false) => (None, OutOfRange::Fail),
+            (Some(other), true) => {
+                return Err(ToolError::usage(format!(
+                    "--from-beginning cannot be used with auto.offset.reset={other}"
+                )));
+            }
+            (Some(other), false) => {
+                return Err(ToolError::usage(format!(
+                    "auto.offset.reset={other} is not supported"
+                )));
+            }
+        };
+    let start = match options.one("offset")?.map(str::to_lowercase).as_deref() {
+        None => reset,
+        Some("earliest") => Some(EARLIEST),
+        Some("latest") => Some(LATEST),
+        Some(offset) => Some(i64::try_from(number::<u64>("offset", offset)?).unwrap_or(i64::MAX)),
+    };
+    Ok((start, on_out_of_range))
+}

@@ -1,0 +1,93 @@
+//! Writes fetched records to stdout, and knows how far each partition is printed.
+//!
+//! Invariants: a position moves only after stdout has taken the records before it, so a commit never skips a
+//! record; a slow reader blocks neither heartbeats nor signals.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Write};
+
+use ottla_client::fetcher::Place;
+use ottla_client::offsets::Partition;
+use ottla_client::records::{Chunk, Step};
+use ottla_protocol::records::{BatchIter, TimestampType};
+use tokio::task::JoinHandle;
+
+use super::formatter::Formatter;
+use crate::kafka_tools::error::{Outcome, ToolError};
+
+#[derive(Debug)]
+pub(super) struct Printer {
+    formatter: Formatter,
+    /// `--max-messages`.
+    limit: u64,
+    pub(super) count: u64,
+    pub(super) positions: BTreeMap<Partition, Place>,
+    /// The write that is under way, with the position after it.
+    writing: Option<(JoinHandle<io::Result<()>>, Partition, Place)>,
+    is_closed: bool,
+}
+
+impl Printer {
+    pub(super) fn new(formatter: Formatter, limit: u64) -> Self {
+        Self {
+            formatter,
+            limit,
+            count: 0,
+            positions: BTreeMap::new(),
+            writing: None,
+            is_closed: false,
+        }
+    }
+
+    pub(super) const fn is_done(&self) -> bool {
+        self.is_closed || self.count >= self.limit
+    }
+
+    /// A caller that cancels this calls [`Self::flush`] before it reads the positions.
+    pub(super) async fn print(&mut self, chunk: &Chunk) -> Outcome {
+        let headers =
+            BatchIter::new(&chunk.records).map_while(Result::ok).map(|batch| *batch.header());
+        let stamped = headers
+            .filter(|header| header.attributes.timestamp_type() == TimestampType::LogAppendTime);
+        let stamped: Vec<_> =
+            stamped.map(|header| header.base_offset.0..header.next_offset().0).collect();
+        let (mut bytes, mut position) = (Vec::new(), Place::at(chunk.from));
+        let visited = chunk.visit(|record| {
+            let batch = stamped.get(stamped.partition_point(|batch| batch.end <= record.offset));
+            self.formatter.write(
+                record,
+                batch.is_some_and(|batch| batch.contains(&record.offset)),
+                &mut bytes,
+            );
+            position = Place { offset: record.offset + 1, epoch: record.epoch };
+            self.count += 1;
+            if self.count >= self.limit { Step::Stop } else { Step::Next }
+        });
+        if visited == Ok(Step::Next) {
+            position = chunk.next();
+        }
+        let write = tokio::task::spawn_blocking(move || {
+            let mut out = io::stdout().lock();
+            out.write_all(&bytes).and_then(|()| out.flush())
+        });
+        self.writing = Some((write, (chunk.topic.to_string(), chunk.partition), position));
+        self.flush().await?;
+        visited.map(|_| ()).map_err(ToolError::failed)
+    }
+
+    /// Waits for the write that is under way.
+    pub(super) async fn flush(&mut self) -> Outcome {
+        let Some((write, ..)) = &mut self.writing else { return Ok(()) };
+        let written = write.await.unwrap_or_else(|panic| Err(io::Error::other(panic)));
+        match (written, self.writing.take()) {
+            (Ok(()), done) => {
+                self.positions.extend(done.map(|(_, partition, position)| (partition, position)))
+            }
+            (Err(error), _) if error.kind() == ErrorKind::BrokenPipe => self.is_closed = true,
+            (Err(error), _) => {
+                return Err(ToolError::failed(format!("cannot write to stdout: {error}")));
+            }
+        }
+        Ok(())
+    }
+}

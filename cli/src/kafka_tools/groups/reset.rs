@@ -1,0 +1,202 @@
+//! `kafka-consumer-groups --reset-offsets`.
+//!
+//! Invariants: nothing is committed without `--execute`; a new offset lies within its partition's log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use jiff::SpanRelativeTo;
+use ottla_client::Client;
+use ottla_client::groups::{self, Committed, Committer, Pending};
+use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST, Partition};
+
+use super::{find, named_partitions};
+use crate::failure::Failure;
+use crate::kafka_tools::error::{Outcome, ToolError, check};
+use crate::kafka_tools::options::{Options, number};
+use crate::kafka_tools::output::{err, out, table};
+
+pub(super) const SCENARIOS: &str =
+    "to-earliest to-latest to-current to-offset shift-by to-datetime by-duration from-file";
+
+type Offsets = BTreeMap<Partition, i64>;
+
+#[derive(Debug)]
+enum Scenario {
+    /// Beyond the log's bounds for its beginning and its end.
+    Offset(i64),
+    Current,
+    Shift(i64),
+    Time(i64),
+    /// Lines of `topic,partition,offset`, which may begin with a group.
+    File(String),
+}
+
+pub(super) async fn run(client: &Arc<Client>, options: &Options, ids: &[String]) -> Outcome {
+    let scenario = scenario(options)?;
+    if !options.has("from-file") {
+        options.one_of("topic all-topics")?;
+    }
+    if options.has("dry-run") || options.has("execute") {
+        options.one_of("dry-run execute")?;
+    } else {
+        err("WARN: No action will be performed as the --execute option is missing.");
+    }
+    let mut rows = Vec::new();
+    for id in ids {
+        if let Some(group) = find(client, id).await?.filter(|group| group.state != "Empty") {
+            out(format!(
+                "\nError: Assignments can only be reset if the group '{id}' is inactive, but the current state is {}.",
+                group.state
+            ));
+            continue;
+        }
+        let new = new_offsets(client, options, id, &scenario).await?;
+        if options.has("execute") && !new.is_empty() {
+            let offsets = new
+                .iter()
+                .map(|(partition, offset)| (partition.clone(), Committed::at(*offset)))
+                .collect();
+            let codes = groups::commit(client, id, &Committer::administrator(), &offsets).await?;
+            codes.values().try_for_each(|code| check(code.code(), None))?;
+        }
+        rows.extend(new.into_iter().map(|((topic, index), offset)| {
+            vec![id.clone(), topic, index.to_string(), offset.to_string()]
+        }));
+    }
+    if options.has("export") {
+        let first = usize::from(options.all("group").len() == 1);
+        rows.iter().for_each(|row| out(row[first..].join(",")));
+        out("");
+    } else {
+        out("");
+        table(
+            &[("GROUP", 15), ("TOPIC", 15), ("PARTITION", 10), ("NEW-OFFSET", 0)],
+            &rows,
+            " ",
+            "",
+        );
+    }
+    Ok(())
+}
+
+fn scenario(options: &Options) -> Outcome<Scenario> {
+    let option = options.one_of(SCENARIOS)?;
+    let value = options.one(option)?.unwrap_or_default();
+    let invalid = |error: jiff::Error| ToolError::usage(format!("--{option} {value}: {error}"));
+    Ok(match option {
+        "to-earliest" => Scenario::Offset(i64::MIN),
+        "to-latest" => Scenario::Offset(i64::MAX),
+        "to-current" => Scenario::Current,
+        "to-offset" => Scenario::Offset(number(option, value)?),
+        "shift-by" => Scenario::Shift(number(option, value)?),
+        "to-datetime" => {
+            // Without an offset it is UTC, whatever the machine's time zone.
+            let time = value.parse::<jiff::Timestamp>().or_else(|_| format!("{value}Z").parse());
+            Scenario::Time(time.map_err(invalid)?.as_millisecond().max(0))
+        }
+        "by-duration" => {
+            let span = value
+                .parse::<jiff::Span>()
+                .and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+            let time = span.and_then(|span| jiff::Timestamp::now().checked_sub(span));
+            Scenario::Time(time.map_err(invalid)?.as_millisecond().max(0))
+        }
+        _ => Scenario::File(
+            std::fs::read_to_string(value)
+                .map_err(|error| ToolError::usage(format!("--from-file {value}: {error}")))?,
+        ),
+    })
+}
+
+fn offsets_in_file(text: &str, id: &str) -> Outcome<Offsets> {
+    let mut offsets = Offsets::new();
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        // From the right: only a group's name may hold a comma.
+        let fields: Vec<&str> =
+            line.rsplitn(4, ',').map(|field| field.trim().trim_matches('"')).collect();
+        match fields[..] {
+            [_, _, _, group] if group != id => {}
+            [offset, index, topic, ..] => {
+                offsets.insert(
+                    (topic.to_owned(), number("from-file", index)?),
+                    number("from-file", offset)?,
+                );
+            }
+            _ => {
+                return Err(ToolError::usage(format!(
+                    "--from-file: '{line}' is not topic,partition,offset"
+                )));
+            }
+        }
+    }
+    Ok(offsets)
+}
+
+async fn new_offsets(
+    client: &Arc<Client>,
+    options: &Options,
+    id: &str,
+    scenario: &Scenario,
+) -> Outcome<Offsets> {
+    let committed = groups::committed(client, id, Pending::Ignore).await?;
+    let mut wanted = if let Scenario::File(text) = scenario {
+        offsets_in_file(text, id)?
+    } else {
+        Offsets::new()
+    };
+    let partitions: Vec<Partition> = match scenario {
+        Scenario::File(_) => wanted.keys().cloned().collect(),
+        _ if options.has("all-topics") => committed.keys().cloned().collect(),
+        _ => named_partitions(client, options).await?,
+    };
+    if let Scenario::Time(time) = scenario {
+        wanted = list(client, &partitions, *time).await?;
+        wanted.retain(|_, offset| *offset >= 0);
+    }
+    let (starts, ends) =
+        (list(client, &partitions, EARLIEST).await?, list(client, &partitions, LATEST).await?);
+    let new = |(partition, end): (Partition, i64)| {
+        let current = committed.get(&partition).map(|committed| committed.offset);
+        let offset = match scenario {
+            Scenario::Offset(offset) => *offset,
+            Scenario::Current => current.unwrap_or(end),
+            Scenario::Time(_) | Scenario::File(_) => wanted.get(&partition).copied().unwrap_or(end),
+            Scenario::Shift(by) => {
+                let (topic, index) = &partition;
+                let missing = format!(
+                    "Cannot shift offset for partition {topic}-{index} since there is no current \
+                     committed offset"
+                );
+                current.ok_or(ToolError::Failed(missing))?.saturating_add(*by)
+            }
+        };
+        let start = starts.get(&partition).copied().unwrap_or(0);
+        Ok((partition, offset.min(end).max(start)))
+    };
+    ends.into_iter().map(new).collect()
+}
+
+async fn list(client: &Arc<Client>, partitions: &[Partition], time: i64) -> Outcome<Offsets> {
+    let asked = partitions.iter().map(|partition| (partition.clone(), time)).collect();
+    let answers = offsets::list(client, &asked, Isolation::ReadUncommitted).await?;
+    let mut offsets = Offsets::new();
+    for (partition, answer) in answers {
+        let found = answer.map_err(|error| Failure::partition(&partition, error))?;
+        offsets.insert(partition, found.offset);
+    }
+    Ok(offsets)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_gives_each_group_its_own_lines() {
+        let offsets =
+            offsets_in_file("t,0,5\r\n\n\"a,b\",t,1,6\nother,t,2,7\n", "a,b").expect("valid");
+        assert_eq!(offsets, Offsets::from([(("t".to_owned(), 0), 5), (("t".to_owned(), 1), 6)]));
+        assert!(offsets_in_file("t,0", "g").is_err());
+    }
+}

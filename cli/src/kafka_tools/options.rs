@@ -1,0 +1,251 @@
+//! The arguments of Kafka's tools, and the connection that they describe.
+//!
+//! Owns: the syntax (`--name value`, `--name=value`, `-name`), and the options that all tools have.
+//! Invariant: an option that a tool's [`Spec`] does not name is an error.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use ottla_client::Client;
+use ottla_config::properties;
+
+use super::error::{Outcome, ToolError};
+use super::output::{err, joined};
+use crate::settings::{Given, Settings};
+
+const COMMON_VALUES: &str = "bootstrap-server command-config";
+const COMMON_FLAGS: &str = "help version";
+
+/// The options of a tool, each list separated by spaces.
+#[derive(Debug)]
+pub(super) struct Spec {
+    pub(super) values: &'static str,
+    pub(super) flags: &'static str,
+    /// Options whose value may be left out.
+    pub(super) optional: &'static str,
+    /// Other names of options, and what they stand for.
+    pub(super) aliases: &'static [(&'static str, &'static str)],
+    /// Whether the tool has subcommands.
+    pub(super) has_words: bool,
+}
+
+impl Spec {
+    pub(super) const NONE: Self =
+        Self { values: "", flags: "", optional: "", aliases: &[], has_words: false };
+
+    pub(super) fn help(&self) -> String {
+        let lists = [
+            (COMMON_VALUES, " VALUE"),
+            (self.values, " VALUE"),
+            (self.optional, " [VALUE]"),
+            (self.flags, ""),
+        ];
+        let lines = lists.iter().flat_map(|(names, value)| {
+            names.split_whitespace().map(move |name| format!("  --{name}{value}"))
+        });
+        format!("Ottla supports these options of Kafka's tool:\n{}", joined(lines, "\n"))
+    }
+}
+
+fn names(list: &str, name: &str) -> bool {
+    list.split_whitespace().any(|known| known == name)
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Options {
+    given: Vec<(String, Option<String>)>,
+    pub(super) words: Vec<String>,
+}
+
+impl Options {
+    pub(super) fn parse(spec: &Spec, arguments: &[String]) -> Outcome<Self> {
+        let mut options = Self::default();
+        let mut arguments = arguments.iter().peekable();
+        while let Some(argument) = arguments.next() {
+            let Some(option) = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'))
+            else {
+                if !spec.has_words {
+                    // As Kafka does. It may be a password, so it is not repeated.
+                    err("warning: ignoring an argument that belongs to no option");
+                }
+                options.words.push(argument.clone());
+                continue;
+            };
+            let (name, value) = option
+                .split_once('=')
+                .map_or((option, None), |(name, value)| (name, Some(value.to_owned())));
+            let name = spec
+                .aliases
+                .iter()
+                .find(|(alias, _)| *alias == name)
+                .map_or(name, |(_, name)| name);
+            let value = if names(spec.values, name) || names(COMMON_VALUES, name) {
+                let value = value.or_else(|| arguments.next().cloned());
+                Some(value.ok_or_else(|| ToolError::usage(format!("--{name} needs a value")))?)
+            } else if names(spec.optional, name) {
+                value.or_else(|| arguments.next_if(|next| !next.starts_with('-')).cloned())
+            } else if !names(spec.flags, name) && !names(COMMON_FLAGS, name) {
+                return Err(ToolError::usage(format!(
+                    "--{name} is not supported. {}",
+                    spec.help()
+                )));
+            } else if value.is_some() {
+                return Err(ToolError::usage(format!("--{name} takes no value")));
+            } else {
+                None
+            };
+            options.given.push((name.to_owned(), value));
+        }
+        Ok(options)
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.given.iter().any(|(given, _)| given == name)
+    }
+
+    /// The values of an option that may be repeated.
+    pub(super) fn all(&self, name: &str) -> Vec<&str> {
+        self.given
+            .iter()
+            .filter(|(given, _)| given == name)
+            .filter_map(|(_, value)| value.as_deref())
+            .collect()
+    }
+
+    pub(super) fn one(&self, name: &str) -> Outcome<Option<&str>> {
+        match self.all(name)[..] {
+            [] => Ok(None),
+            [value] => Ok(Some(value)),
+            _ => Err(ToolError::failed(format!(
+                "Found multiple arguments for option {name}, but you asked for only one"
+            ))),
+        }
+    }
+
+    pub(super) fn required(&self, name: &str) -> Outcome<&str> {
+        self.one(name)?
+            .ok_or_else(|| ToolError::usage(format!("Missing required argument \"[{name}]\"")))
+    }
+
+    pub(super) fn number<T: FromStr>(&self, name: &str) -> Outcome<Option<T>> {
+        self.one(name)?.map(|text| number(name, text)).transpose()
+    }
+
+    /// The one option of `list` that is given.
+    pub(super) fn one_of(&self, list: &'static str) -> Outcome<&'static str> {
+        let given: Vec<_> = list.split_whitespace().filter(|name| self.has(name)).collect();
+        match given[..] {
+            [name] => Ok(name),
+            _ => Err(ToolError::usage(format!(
+                "give exactly one of --{}",
+                joined(list.split_whitespace(), ", --")
+            ))),
+        }
+    }
+
+    /// Refuses every option that `action` would ignore.
+    pub(super) fn only(&self, action: &str, allowed: &str) -> Outcome {
+        let is_used =
+            |name: &str| name == action || names(allowed, name) || names(COMMON_VALUES, name);
+        match self.given.iter().find(|(name, _)| !is_used(name)) {
+            Some((name, _)) => {
+                Err(ToolError::usage(format!("--{name} cannot be used with --{action}")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The properties of the file that `file` names, and over them the `KEY=VALUE` pairs of `option`.
+    pub(super) fn properties(&self, file: &str, option: &str) -> Outcome<BTreeMap<String, String>> {
+        let mut all = BTreeMap::new();
+        if let Some(path) = self.one(file)? {
+            let unreadable = |cause: String| ToolError::usage(format!("--{file} {path}: {cause}"));
+            let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
+            let read = properties::parse(&bytes).map_err(|error| unreadable(error.to_string()))?;
+            all.extend(read.into_iter().map(|property| (property.name, property.value)));
+        }
+        for pair in self.all(option) {
+            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+            all.insert(key.to_owned(), value.to_owned());
+        }
+        Ok(all)
+    }
+
+    /// The client's settings; `overrides` are `KEY=VALUE` and win over all others.
+    pub(super) fn settings(&self, overrides: Vec<String>) -> Outcome<Settings> {
+        let properties = self.all("command-property").into_iter().map(str::to_owned);
+        let options: Vec<String> = properties.chain(overrides).collect();
+        let from_environment = std::env::var("OTTLA_COMMAND_CONFIG").ok();
+        let file = self.one("command-config")?.or(from_environment.as_deref());
+        let given = Given {
+            bootstrap: self.one("bootstrap-server")?,
+            options: &options,
+            file: file.map(Path::new),
+            ..Given::default()
+        };
+        let environment = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
+        let settings = Settings::resolve(&given, environment)?;
+        settings.warnings.iter().for_each(|warning| err(format!("warning: {warning}")));
+        Ok(settings)
+    }
+
+    pub(super) async fn client(&self) -> Outcome<Arc<Client>> {
+        connect(&self.settings(Vec::new())?).await
+    }
+}
+
+pub(super) async fn connect(settings: &Settings) -> Outcome<Arc<Client>> {
+    let options = settings.client_options()?;
+    // Kafka's tools wait for a broker that is still starting, and init containers rely on it.
+    let deadline = tokio::time::Instant::now() + options.patience;
+    let mut has_warned = false;
+    loop {
+        match Client::connect(options.clone()).await {
+            Err(error)
+                if error.is_of_connection()
+                    && error.cure().is_none()
+                    && tokio::time::Instant::now() < deadline =>
+            {
+                if !std::mem::replace(&mut has_warned, true) {
+                    err(format!("warning: {error}; retrying"));
+                }
+                tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+            }
+            connected => return Ok(connected.map_err(crate::failure::Failure::from)?),
+        }
+    }
+}
+
+pub(super) fn number<T: FromStr>(option: &str, text: &str) -> Outcome<T> {
+    text.trim()
+        .parse()
+        .map_err(|_| ToolError::usage(format!("--{option}: '{text}' is not a valid number")))
+}
+
+/// The properties of a console tool's reader or formatter. Each is taken once, so that the rest is unknown.
+#[derive(Debug)]
+pub(super) struct Properties(pub(super) BTreeMap<String, String>);
+
+impl Properties {
+    pub(super) fn text(&mut self, key: &str) -> Option<String> {
+        self.0.remove(key)
+    }
+
+    pub(super) fn text_or(&mut self, key: &str, default: &str) -> String {
+        self.text(key).unwrap_or_else(|| default.to_owned())
+    }
+
+    pub(super) fn flag(&mut self, key: &str) -> Option<bool> {
+        self.text(key).map(|value| value.trim().eq_ignore_ascii_case("true"))
+    }
+
+    pub(super) fn finish(self) -> Outcome {
+        self.0.keys().next().map_or(Ok(()), |key| {
+            Err(ToolError::usage(format!("the property {key} is not supported")))
+        })
+    }
+}

@@ -1,0 +1,268 @@
+//! `kafka-console-producer`: each line of stdin becomes a record.
+//!
+//! Invariant: the lines before a malformed one, or before a signal, are still sent; a record that is not
+//! acknowledged makes the exit code 1.
+
+use std::io::{self, BufRead};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_client::producer::{Acks, Producer, ProducerSettings, Target, TransactionSettings};
+use ottla_protocol::model::Timestamp;
+use ottla_protocol::records::NewRecord;
+use tokio::sync::mpsc;
+
+use super::error::{Outcome, ToolError};
+use super::options::{Options, Properties, Spec, connect};
+use crate::interruption::interruption;
+use crate::produce::compression;
+use crate::settings::Settings;
+
+pub(super) const SPEC: Spec = Spec {
+    // The last four tune Java's client, and do not change what is written.
+    values: "topic command-property reader-property reader-config batch-size max-partition-memory-bytes max-memory-bytes \
+             max-block-ms metadata-expiry-ms request-required-acks request-timeout-ms \
+             timeout socket-buffer-size retry-backoff-ms message-send-max-retries",
+    flags: "sync",
+    optional: "compression-codec",
+    aliases: &[
+        ("broker-list", "bootstrap-server"),
+        ("producer.config", "command-config"),
+        ("producer-property", "command-property"),
+        ("property", "reader-property"),
+    ],
+    has_words: false,
+};
+
+/// Options that stand for a client setting.
+const SETTINGS: [(&str, &str); 7] = [
+    ("batch-size", "batch.size"),
+    ("max-partition-memory-bytes", "batch.size"),
+    ("max-memory-bytes", "buffer.memory"),
+    ("max-block-ms", "default.api.timeout.ms"),
+    ("metadata-expiry-ms", "metadata.max.age.ms"),
+    ("request-required-acks", "acks"),
+    ("request-timeout-ms", "request.timeout.ms"),
+];
+/// How long sending goes on after a signal: less than `docker stop` waits.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
+const QUEUED_LINES: usize = 1024;
+
+pub(super) async fn run(options: &Options) -> Outcome {
+    let topic = options.required("topic")?;
+    let format =
+        LineFormat::new(Properties(options.properties("reader-config", "reader-property")?))?;
+    let mut overrides = Vec::new();
+    for (option, key) in SETTINGS {
+        overrides.extend(options.one(option)?.map(|value| format!("{key}={value}")));
+    }
+    if options.has("compression-codec") {
+        overrides.push(format!(
+            "compression.type={}",
+            options.one("compression-codec")?.unwrap_or("gzip")
+        ));
+    }
+    let settings = options.settings(overrides)?;
+    let mut interrupted = Box::pin(interruption());
+    let mut producer = tokio::select! {
+        producer = Box::pin(open(&settings, topic)) => producer?,
+        () = &mut interrupted => return Err(ToolError::Interrupted),
+    };
+    let copied = {
+        let (stop, lines) = read_lines();
+        let mut copying = Box::pin(copy(&mut producer, topic, &format, lines, options.has("sync")));
+        tokio::select! {
+            copied = &mut copying => copied,
+            () = &mut interrupted => {
+                // The copy is not cancelled while it sends: it ends behind the lines that were read.
+                let rest = async { tokio::join!(stop.send(None), copying) };
+                let ended = tokio::time::timeout(FINISH_TIMEOUT, rest).await;
+                let (_, copied) = ended.map_err(|_| ToolError::Interrupted)?;
+                copied.and(Err(ToolError::Interrupted))
+            }
+        }
+    };
+    if copied.is_err() && settings.get("transactional.id").is_some() {
+        producer.give_up().await;
+        return copied;
+    }
+    let was_interrupted = copied == Err(ToolError::Interrupted);
+    let finishing = Box::pin(producer.finish());
+    tokio::select! {
+        (_, finished) = finishing => copied.and(finished.map_err(ToolError::failed)),
+        () = interruption() => Err(ToolError::Interrupted),
+        () = tokio::time::sleep(FINISH_TIMEOUT), if was_interrupted => Err(ToolError::Interrupted),
+    }
+}
+
+async fn open(settings: &Settings, topic: &str) -> Outcome<Producer> {
+    let acks = match settings.get("acks").unwrap_or("all") {
+        "0" => Acks::None,
+        "1" => Acks::Leader,
+        "all" | "-1" => Acks::All,
+        other => return Err(ToolError::usage(format!("acks={other}: write 0, 1 or all"))),
+    };
+    let idempotent = settings.switch("enable.idempotence")?.unwrap_or(acks == Acks::All);
+    let timeout = settings.millis("transaction.timeout.ms", 60_000)?;
+    let transaction = settings
+        .get("transactional.id")
+        .map(|id| TransactionSettings { id: id.to_owned(), timeout });
+    if (idempotent && acks != Acks::All) || (transaction.is_some() && !idempotent) {
+        return Err(ToolError::usage("idempotence needs acks=all, and a transaction needs both"));
+    }
+    let bytes = |key: &str, default: usize| {
+        let bytes = settings.bytes(key, i32::try_from(default).unwrap_or(i32::MAX));
+        bytes.map(|bytes| usize::try_from(bytes).unwrap_or(0))
+    };
+    let defaults = ProducerSettings::default();
+    let producer_settings = ProducerSettings {
+        acks,
+        idempotent,
+        transaction,
+        compression: compression(settings.get("compression.type").unwrap_or("none"))?,
+        batch_bytes: bytes("batch.size", defaults.batch_bytes)?,
+        buffer_bytes: bytes("buffer.memory", defaults.buffer_bytes)?,
+        request_bytes: bytes("max.request.size", defaults.request_bytes)?,
+        metadata_age: settings.millis("metadata.max.age.ms", 300_000)?,
+    };
+    let client = connect(settings).await?;
+    let found = client.topic_for_produce(topic).await?;
+    let found = found.ok_or_else(|| ToolError::failed(format!("Topic {topic} does not exist")))?;
+    let mut producer =
+        Producer::open(Arc::clone(&client), producer_settings).await.map_err(ToolError::failed)?;
+    producer.add_topic(topic, i32::try_from(found.partitions.len()).unwrap_or(i32::MAX));
+    Ok(producer)
+}
+
+/// `None` ends the input.
+type Line = Option<io::Result<Vec<u8>>>;
+
+fn read_lines() -> (mpsc::Sender<Line>, mpsc::Receiver<Line>) {
+    let (sender, lines) = mpsc::channel(QUEUED_LINES);
+    let stop = sender.clone();
+    std::thread::spawn(move || {
+        let mut all = io::stdin().lock().split(b'\n').map(Some).chain([None]);
+        all.try_for_each(|line| sender.blocking_send(line)).ok();
+    });
+    (stop, lines)
+}
+
+async fn copy(
+    producer: &mut Producer,
+    topic: &str,
+    format: &LineFormat,
+    mut lines: mpsc::Receiver<Line>,
+    is_sync: bool,
+) -> Outcome {
+    let mut number = 0_u64;
+    while let Some(Some(line)) = lines.recv().await {
+        let line =
+            line.map_err(|error| ToolError::failed(format!("cannot read stdin: {error}")))?;
+        number += 1;
+        let parsed = format.parse(line.strip_suffix(b"\r").unwrap_or(&line));
+        let Fields { headers, key, value } = parsed
+            .map_err(|cause| ToolError::failed(format!("{cause} on line number {number}")))?;
+        let timestamp = Timestamp(jiff::Timestamp::now().as_millisecond());
+        let record = NewRecord { timestamp, key, value, headers: &headers };
+        producer.push(topic, Target::Any, record).await.map_err(ToolError::failed)?;
+        if is_sync || lines.is_empty() {
+            producer.flush().await.map_err(ToolError::failed)?;
+        }
+    }
+    Ok(())
+}
+
+/// The properties of Kafka's `LineMessageReader`.
+#[derive(Debug)]
+struct LineFormat {
+    /// What ends the key, and the headers; `None` where lines have none.
+    key_end: Option<String>,
+    headers_end: Option<String>,
+    between_headers: String,
+    header_key_end: String,
+    null_marker: Option<String>,
+    ignores_errors: bool,
+}
+
+type Header<'a> = (&'a str, Option<&'a [u8]>);
+
+struct Fields<'a> {
+    headers: Vec<Header<'a>>,
+    key: Option<&'a [u8]>,
+    value: Option<&'a [u8]>,
+}
+
+impl LineFormat {
+    fn new(mut properties: Properties) -> Outcome<Self> {
+        let (key_end, headers_end) = (
+            properties.text_or("key.separator", "\t"),
+            properties.text_or("headers.delimiter", "\t"),
+        );
+        let format = Self {
+            key_end: (properties.flag("parse.key") == Some(true)).then_some(key_end),
+            headers_end: (properties.flag("parse.headers") == Some(true)).then_some(headers_end),
+            between_headers: properties.text_or("headers.separator", ","),
+            header_key_end: properties.text_or("headers.key.separator", ":"),
+            null_marker: properties.text("null.marker"),
+            ignores_errors: properties.flag("ignore.error") == Some(true),
+        };
+        properties.finish()?;
+        let mut ends = format.key_end.iter().chain(&format.headers_end);
+        if ends.any(String::is_empty)
+            || format.between_headers.is_empty()
+            || format.header_key_end.is_empty()
+        {
+            return Err(ToolError::usage("a separator cannot be empty"));
+        }
+        if format.between_headers.contains(['\\', '[', '(', '*', '+']) {
+            return Err(ToolError::usage(
+                "headers.separator is plain text here, not a regular expression",
+            ));
+        }
+        Ok(format)
+    }
+
+    fn parse<'a>(&self, line: &'a [u8]) -> Result<Fields<'a>, &'static str> {
+        let (headers, rest) =
+            self.cut(line, self.headers_end.as_deref(), "No headers delimiter found")?;
+        let (key, value) = self.cut(rest, self.key_end.as_deref(), "No key separator found")?;
+        let headers = headers
+            .and_then(|headers| self.nullable(headers))
+            .map(|headers| self.headers(headers))
+            .transpose()?;
+        Ok(Fields {
+            headers: headers.unwrap_or_default(),
+            key: key.and_then(|key| self.nullable(key)),
+            value: self.nullable(value),
+        })
+    }
+
+    fn headers<'a>(&self, all: &'a [u8]) -> Result<Vec<Header<'a>>, &'static str> {
+        let all = std::str::from_utf8(all).map_err(|_| "Headers that are not UTF-8 found")?;
+        let header = |pair: &'a str| match pair.split_once(&self.header_key_end) {
+            Some((key, value)) => Ok((key, self.nullable(value.as_bytes()))),
+            None if self.ignores_errors => Ok((pair, None)),
+            None => Err("No header key separator found"),
+        };
+        all.split(&self.between_headers).map(header).collect()
+    }
+
+    /// What is before the first `end`, and what is after it.
+    fn cut<'a>(
+        &self,
+        text: &'a [u8],
+        end: Option<&str>,
+        missing: &'static str,
+    ) -> Result<(Option<&'a [u8]>, &'a [u8]), &'static str> {
+        let Some(end) = end else { return Ok((None, text)) };
+        match text.windows(end.len()).position(|window| window == end.as_bytes()) {
+            Some(at) => Ok((Some(&text[..at]), &text[at + end.len()..])),
+            None if self.ignores_errors => Ok((None, text)),
+            None => Err(missing),
+        }
+    }
+
+    fn nullable<'a>(&self, text: &'a [u8]) -> Option<&'a [u8]> {
+        self.null_marker.as_ref().is_none_or(|marker| marker.as_bytes() != text).then_some(text)
+    }
+}

@@ -1,0 +1,29 @@
+//! Topics chosen by a regular expression, as Kafka's tools read `--topic` and `--include`.
+//!
+//! Invariant: the expression has to match the whole name.
+
+use ottla_expressions::{Regex, Syntax, Texts, compile};
+
+use super::error::{Outcome, ToolError};
+
+const COMPILED_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Debug)]
+pub(super) struct TopicFilter(Regex);
+
+impl TopicFilter {
+    /// A plain Java expression.
+    pub(super) fn regex(text: &str) -> Outcome<Self> {
+        let compiled = compile(text, Syntax::Java, Texts::Ascii, COMPILED_BYTES_MAX);
+        compiled.map(Self).map_err(|_| ToolError::failed(format!("{text} is an invalid regex.")))
+    }
+
+    /// The admin tools also take a comma for `|`, and drop spaces and surrounding quotes.
+    pub(super) fn list(text: &str) -> Outcome<Self> {
+        Self::regex(text.trim().replace(',', "|").replace(' ', "").trim_matches(['"', '\'']))
+    }
+
+    pub(super) fn matches(&self, topic: &str) -> bool {
+        self.0.is_match(topic)
+    }
+}

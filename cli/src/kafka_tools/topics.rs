@@ -1,0 +1,333 @@
+//! `kafka-topics`: list, describe, create, alter and delete.
+//!
+//! Invariant: a regular expression never deletes an internal topic; only its exact name does.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::messages::create_partitions_request::{
+    CreatePartitionsAssignment, CreatePartitionsTopic,
+};
+use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse, TopicName};
+use ottla_client::admin::{self, Effect, NewTopic};
+use ottla_client::configs::{self, Resource};
+use ottla_client::metadata::{PartitionView, TopicView};
+use ottla_client::replicas::{self, Move};
+use ottla_client::{Client, text};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::kafka_uuid_text;
+
+use super::error::{Outcome, ToolError, check};
+use super::options::{Options, Spec, number};
+use super::output::{err, joined, out};
+use super::topic_filter::TopicFilter;
+
+pub(super) const SPEC: Spec = Spec {
+    values: "topic topic-id partitions replication-factor replica-assignment config partition-size-limit-per-response",
+    flags: "list create describe alter delete if-exists if-not-exists exclude-internal topics-with-overrides \
+            under-replicated-partitions unavailable-partitions under-min-isr-partitions at-min-isr-partitions",
+    ..Spec::NONE
+};
+/// Scripts pass one list of options to every action.
+const HARMLESS_WHEN_READING: &str =
+    "exclude-internal if-exists if-not-exists partitions replication-factor";
+const PARTITION_FILTERS: [&str; 4] = [
+    "under-replicated-partitions",
+    "unavailable-partitions",
+    "under-min-isr-partitions",
+    "at-min-isr-partitions",
+];
+
+pub(super) async fn run(options: &Options) -> Outcome {
+    let outcome = match options.one_of("list describe create alter delete")? {
+        "list" => list(options).await,
+        "describe" => describe(options).await,
+        "create" => create(options).await,
+        "alter" => alter(options).await,
+        _ => delete(options).await,
+    };
+    outcome.map_err(|error| match error {
+        ToolError::Failed(text) => {
+            out(format!("Error while executing topic command : {text}"));
+            ToolError::Reported
+        }
+        other => other,
+    })
+}
+
+/// The topics that `--topic` or `--topic-id` choose; all without them.
+async fn matching(client: &Client, options: &Options) -> Outcome<Vec<TopicView>> {
+    let id = options.one("topic-id")?;
+    let filter = options.one("topic")?.map(TopicFilter::list).transpose()?;
+    let mut topics = client.metadata(None).await?.topics;
+    topics.retain(|topic| match id {
+        Some(id) => kafka_uuid_text(topic.id) == id,
+        None => filter.as_ref().is_none_or(|filter| filter.matches(&topic.name)),
+    });
+    topics.retain(|topic| !(topic.internal && options.has("exclude-internal")));
+    Ok(topics)
+}
+
+/// The same, where finding none is an error without `--if-exists`.
+async fn existing(client: &Client, options: &Options) -> Outcome<Vec<TopicView>> {
+    let topics = matching(client, options).await?;
+    if !topics.is_empty() || options.has("if-exists") {
+        return Ok(topics);
+    }
+    match (options.one("topic-id")?, options.one("topic")?) {
+        (Some(id), _) => {
+            Err(ToolError::failed(format!("TopicId '{id}' does not exist as expected")))
+        }
+        (_, Some(name)) => {
+            Err(ToolError::failed(format!("Topic '{name}' does not exist as expected")))
+        }
+        _ => Ok(topics),
+    }
+}
+
+async fn list(options: &Options) -> Outcome {
+    options.only("list", &format!("topic {HARMLESS_WHEN_READING}"))?;
+    let topics = matching(&*options.client().await?, options).await?;
+    out(joined(topics.iter().map(|topic| &topic.name), "\n"));
+    Ok(())
+}
+
+async fn create(options: &Options) -> Outcome {
+    options.only("create", "topic partitions replication-factor replica-assignment config if-exists if-not-exists exclude-internal")?;
+    let name = options.required("topic")?;
+    let assignment = assignment(options)?;
+    if assignment.is_some() {
+        options.only("replica-assignment", "create topic config if-not-exists")?;
+    }
+    let config = |pair: &str| match pair.split_once('=') {
+        Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
+        None => Err(ToolError::failed(
+            "Invalid topic config: all configs to be added must be in the format \"key=val\".",
+        )),
+    };
+    let configs: BTreeMap<_, _> =
+        options.all("config").into_iter().map(config).collect::<Outcome<_>>()?;
+    let (partitions, factor) =
+        (options.number("partitions")?, options.number("replication-factor")?);
+    if name.contains(['.', '_']) {
+        out(
+            "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could collide. \
+             To avoid issues it is best to use either, but not both.",
+        );
+    }
+    // -1 asks for the broker's default.
+    if partitions.is_some_and(|count: i32| count < 1 && count != -1) {
+        return Err(ToolError::failed("The partitions must be greater than 0"));
+    }
+    let topic = NewTopic {
+        name: name.to_owned(),
+        partitions: partitions.unwrap_or(-1),
+        replication_factor: factor.unwrap_or(-1),
+        assignment: assignment.unwrap_or_default(),
+        configs: configs.into_iter().collect(),
+    };
+    let client = options.client().await?;
+    for result in admin::create_topics(&client, &[topic], Effect::Apply).await?.topics {
+        if result.error_code == ErrorCode::TopicAlreadyExists.code() && options.has("if-not-exists")
+        {
+            return Ok(());
+        }
+        check(result.error_code, result.error_message.as_deref())?;
+    }
+    client.await_topics(&[name]).await?;
+    out(format!("Created topic {name}."));
+    Ok(())
+}
+
+/// `1:2,2:3` is two partitions of two replicas.
+fn assignment(options: &Options) -> Outcome<Option<Vec<Vec<i32>>>> {
+    let replicas = |ids: &str| {
+        ids.split(':').map(|id| number("replica-assignment", id)).collect::<Outcome<Vec<i32>>>()
+    };
+    options.one("replica-assignment")?.map(|all| all.split(',').map(replicas).collect()).transpose()
+}
+
+async fn alter(options: &Options) -> Outcome {
+    if options.has("config") {
+        return Err(ToolError::usage(
+            "--config cannot be used with --alter: kafka-configs changes a topic's configs",
+        ));
+    }
+    options.only("alter", "topic partitions replica-assignment if-exists exclude-internal")?;
+    options.required("topic")?;
+    let count: i32 = number("partitions", options.required("partitions")?)?;
+    let assignment = assignment(options)?;
+    let client = options.client().await?;
+    let grown = |topic: &TopicView| {
+        // The option also lists the partitions that exist.
+        let added = assignment.as_ref().map(|all| {
+            let replicas = |ids: &Vec<i32>| {
+                CreatePartitionsAssignment::default()
+                    .with_broker_ids(ids.iter().map(|id| (*id).into()).collect())
+            };
+            all.iter().skip(topic.partitions.len()).map(replicas).collect()
+        });
+        CreatePartitionsTopic::default()
+            .with_name(TopicName(text(&topic.name)))
+            .with_count(count)
+            .with_assignments(added)
+    };
+    let topics: Vec<_> = existing(&client, options).await?.iter().map(grown).collect();
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let timeout = i32::try_from(client.options().request_patience.as_millis()).unwrap_or(i32::MAX);
+    let request = CreatePartitionsRequest::default().with_topics(topics).with_timeout_ms(timeout);
+    let elsewhere = |response: &CreatePartitionsResponse| {
+        response.results.iter().any(|result| result.error_code == ErrorCode::NotController.code())
+    };
+    let response = client.controller(|_| request.clone(), elsewhere).await?;
+    response
+        .results
+        .iter()
+        .try_for_each(|result| check(result.error_code, result.error_message.as_deref()))
+}
+
+async fn delete(options: &Options) -> Outcome {
+    options.only("delete", "topic if-exists if-not-exists exclude-internal")?;
+    let expression = options.required("topic")?;
+    let client = options.client().await?;
+    let mut names = Vec::new();
+    for topic in existing(&client, options).await? {
+        if topic.internal && topic.name != expression {
+            err(format!(
+                "warning: keeping the internal topic {}; give its exact name to delete it",
+                topic.name
+            ));
+        } else {
+            names.push(topic.name);
+        }
+    }
+    if names.is_empty() {
+        return Ok(());
+    }
+    let mut results = admin::delete_topics(&client, &names).await?;
+    // Somebody else was faster.
+    results.retain(|result| {
+        !(result.code == ErrorCode::UnknownTopicOrPartition && options.has("if-exists"))
+    });
+    results.iter().try_for_each(|result| check(result.code.code(), result.words.as_deref()))
+}
+
+async fn describe(options: &Options) -> Outcome {
+    let allowed =
+        format!("topic topic-id partition-size-limit-per-response {HARMLESS_WHEN_READING}");
+    if options.has("topics-with-overrides") {
+        options.only("topics-with-overrides", &format!("describe {allowed}"))?;
+    } else {
+        options.only("describe", &format!("{allowed} {}", PARTITION_FILTERS.join(" ")))?;
+    }
+    let filters: Vec<&str> =
+        PARTITION_FILTERS.into_iter().filter(|name| options.has(name)).collect();
+    let client = options.client().await?;
+    let topics = existing(&client, options).await?;
+    // Listing reassignments needs a permission on the cluster and a controller; describing topics does not.
+    let moves = replicas::moves(&client).await.unwrap_or_default();
+    for topic in &topics {
+        let configs = configs::describe(&client, &Resource::Topic(topic.name.clone())).await?;
+        let moving = |index: i32| {
+            moves.iter().find(|found| found.partition.0 == topic.name && found.partition.1 == index)
+        };
+        let overrides = configs.iter().filter(|config| config.source != "DEFAULT_CONFIG");
+        let overrides = joined(
+            overrides.map(|config| {
+                format!("{}={}", config.name, config.value.as_deref().unwrap_or("null"))
+            }),
+            ",",
+        );
+        if filters.is_empty() && !(overrides.is_empty() && options.has("topics-with-overrides")) {
+            let (name, id, count) =
+                (&topic.name, kafka_uuid_text(topic.id), topic.partitions.len());
+            let factor = topic
+                .partitions
+                .first()
+                .map_or(0, |first| replication_factor(first, moving(first.index)));
+            out(format!(
+                "Topic: {name}\tTopicId: {id}\tPartitionCount: {count}\tReplicationFactor: {factor}\tConfigs: {overrides}"
+            ));
+        }
+        if options.has("topics-with-overrides") {
+            continue;
+        }
+        let min_isr = configs.iter().find(|config| config.name == "min.insync.replicas");
+        let min_isr = min_isr.and_then(|config| config.value.as_ref()?.parse().ok()).unwrap_or(1);
+        for partition in &topic.partitions {
+            let moving = moving(partition.index);
+            if filters.is_empty()
+                || filters.iter().any(|filter| passes(filter, partition, moving, min_isr))
+            {
+                out(partition_line(&topic.name, partition, moving));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn replication_factor(partition: &PartitionView, moving: Option<&Move>) -> usize {
+    partition
+        .replicas
+        .iter()
+        .filter(|id| moving.is_none_or(|moving| !moving.adding.contains(id)))
+        .count()
+}
+
+fn passes(filter: &str, partition: &PartitionView, moving: Option<&Move>, min_isr: usize) -> bool {
+    let (isr, is_leaderless) = (partition.in_sync.len(), partition.leader < 0);
+    match filter {
+        "under-replicated-partitions" => isr < replication_factor(partition, moving),
+        "unavailable-partitions" => is_leaderless,
+        "under-min-isr-partitions" => is_leaderless || isr < min_isr,
+        _ => isr == min_isr,
+    }
+}
+
+fn partition_line(topic: &str, partition: &PartitionView, moving: Option<&Move>) -> String {
+    let leader =
+        if partition.leader < 0 { "none".to_owned() } else { partition.leader.to_string() };
+    let (replicas, isr) = (joined(&partition.replicas, ","), joined(&partition.in_sync, ","));
+    let moving = moving.map_or_else(String::new, |moving| {
+        format!(
+            "\tAdding Replicas: {}\tRemoving Replicas: {}",
+            joined(&moving.adding, ","),
+            joined(&moving.removing, ",")
+        )
+    });
+    // Ottla elects by Raft and has no eligible leader replicas.
+    format!(
+        "\tTopic: {topic}\tPartition: {}\tLeader: {leader}\tReplicas: {replicas}\tIsr: {isr}{moving}\tElr: \tLastKnownElr: ",
+        partition.index
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_in_trouble_pass_their_filters() {
+        let partition = |leader, in_sync: &[i32]| PartitionView {
+            leader,
+            replicas: vec![1, 2, 3],
+            in_sync: in_sync.to_vec(),
+            ..PartitionView::default()
+        };
+        let passed = |partition: &PartitionView, moving| {
+            PARTITION_FILTERS.map(|filter| passes(filter, partition, moving, 2))
+        };
+        assert_eq!(passed(&partition(1, &[1, 2, 3]), None), [false; 4]);
+        assert_eq!(passed(&partition(1, &[1, 2]), None), [true, false, false, true]);
+        assert_eq!(passed(&partition(-1, &[1]), None), [true, true, true, false]);
+        let moving = Move {
+            partition: ("t".to_owned(), 0),
+            replicas: vec![1, 2, 3],
+            adding: vec![3],
+            removing: Vec::new(),
+        };
+        assert!(!passed(&partition(1, &[1, 2]), Some(&moving))[0], "a replica that is being added");
+        assert!(partition_line("t", &partition(-1, &[1]), None).contains("\tLeader: none\t"));
+    }
+}

@@ -1,0 +1,131 @@
+//! What an operator reads in the broker's log.
+
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::process::{Child, ChildStderr, Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
+
+/// A running `ottla dev`; killed when the test fails.
+struct Server {
+    child: Child,
+    bootstrap: String,
+    log: Lines<BufReader<ChildStderr>>,
+}
+
+impl Server {
+    fn start(flags: &[&str]) -> Self {
+        let mut child = Command::new(OTTLA)
+            .args(["dev", "--port", "0", "--print", "json"])
+            .args(flags)
+            .env_clear()
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut line = String::new();
+        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        let ready: Value = serde_json::from_str(&line).unwrap();
+        let log = BufReader::new(child.stderr.take().unwrap()).lines();
+        Self { child, bootstrap: ready["bootstrap"].as_str().unwrap().to_owned(), log }
+    }
+
+    fn run(&self, line: &str, input: &str) {
+        let mut command = Command::new(OTTLA);
+        command.args(line.split(' ')).args(["--bootstrap-server", &self.bootstrap]).env_clear();
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+        let output = child.wait_with_output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+    }
+
+    /// Stops it, and gives its whole log.
+    fn stop(mut self) -> Vec<Value> {
+        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+        self.log.by_ref().map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect()
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _gone_already = self.child.kill();
+        let _reaped_already = self.child.wait();
+    }
+}
+
+fn count(log: &[Value], fields: &Value) -> usize {
+    let has_all =
+        |line: &&Value| fields.as_object().unwrap().iter().all(|(key, value)| line[key] == *value);
+    log.iter().filter(has_all).count()
+}
+
+#[test]
+fn every_change_is_logged_once_and_not_again_at_a_restart() {
+    let data = tempfile::tempdir().unwrap();
+    let authorizer =
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let flags = [
+        ["--log", "info", "--data", data.path().to_str().unwrap()],
+        ["--set", authorizer, "--set", "super.users=User:ANONYMOUS"],
+        ["--set", "offsets.topic.num.partitions=1", "--set", "group.initial.rebalance.delay.ms=0"],
+    ];
+    let server = Server::start(flags.as_flattened());
+    server.run("topic create orders:2 gone --config segment.ms=600000", "");
+    server.run("topic set orders retention.ms=86400000", "");
+    server.run("kafka-topics --alter --topic orders --partitions 3", "");
+    server.run("produce orders", "one\n");
+    server.run("consume orders --group shop -o start --num 1", "");
+    server
+        .run("kafka-configs --alter --user ann --add-config SCRAM-SHA-256=[password=hunter2]", "");
+    server.run("acl grant ann read orders", "");
+    server.run("topic delete gone --yes", "");
+    let log = server.stop();
+    for fields in [
+        json!({"message": "broker started", "broker": 1, "topics": 0}),
+        json!({"message": "topic created", "topic": "orders", "partitions": 2, "configs": "segment.ms=600000"}),
+        json!({"message": "topic config changed"}),
+        json!({"topic": "orders", "configs": "retention.ms=86400000"}),
+        json!({"message": "partitions added", "topic": "orders", "from": 2, "to": 3}),
+        json!({"message": "member joined the group", "group": "shop", "host": "/127.0.0.1"}),
+        json!({"message": "group rebalanced", "group": "shop", "members": 1}),
+        json!({"message": "member left the group", "group": "shop"}),
+        json!({"message": "group is empty", "group": "shop"}),
+        json!({"message": "SCRAM credential created", "user": "ann", "mechanism": "SCRAM-SHA-256"}),
+        json!({"message": "ACL created", "principal": "User:ann", "resource": "orders"}),
+        json!({"message": "topic deleted", "topic": "gone"}),
+        json!({"message": "broker stopped"}),
+    ] {
+        assert_eq!(count(&log, &fields), 1, "{fields} in {log:#?}");
+    }
+    let again = Server::start(flags.as_flattened()).stop();
+    assert_eq!(count(&again, &json!({"message": "broker started", "topics": 2})), 1, "{again:#?}");
+    let is_replayed = |line: &Value| {
+        ["topic", "group", "user", "principal"].iter().any(|key| !line[key].is_null())
+    };
+    assert!(!again.iter().any(is_replayed), "{again:#?}");
+}
+
+#[test]
+fn many_topics_in_one_request_are_summarized() {
+    let server = Server::start(&["--log", "info"]);
+    let names: Vec<String> = (0..50).map(|number| format!("t{number}")).collect();
+    server.run(&format!("topic create {}", names.join(" ")), "");
+    let log = server.stop();
+    assert_eq!(count(&log, &json!({"message": "topic created"})), 20);
+    assert_eq!(count(&log, &json!({"message": "more topics created", "count": 30})), 1);
+}
+
+#[test]
+fn three_brokers_do_not_warn_of_each_other_as_they_start_and_stop() {
+    let log = Server::start(&["--brokers", "3"]).stop();
+    let is_about_peer =
+        |line: &&Value| line["message"].as_str().unwrap().contains("cannot be reached");
+    assert_eq!(log.iter().find(is_about_peer), None);
+}

@@ -1,0 +1,204 @@
+//! Kafka's command-line tools: the recorded answers of the real ones, and where ours differ on purpose.
+//!
+//! In `kafka_tools/answers.txt`, `$` begins a command, in which `@` stands for `--bootstrap-server`; `<` is
+//! a line of its stdin, `>` a line of its stdout, and `exit` its exit code unless that is 0.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
+const ANSWERS: &str = include_str!("kafka_tools/answers.txt");
+
+/// Killed when the test ends.
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _gone_already = self.0.kill();
+        let _reaped_already = self.0.wait();
+    }
+}
+
+struct Broker {
+    address: String,
+    _process: Process,
+}
+
+impl Broker {
+    /// With the settings under which the answers were recorded.
+    fn start() -> Self {
+        let mut child = Command::new(OTTLA)
+            .args(["dev", "--port", "0", "--print", "json"])
+            .args([
+                "--set",
+                "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            ])
+            .args([
+                "--set",
+                "super.users=User:ANONYMOUS",
+                "--set",
+                "offsets.topic.num.partitions=1",
+            ])
+            .env_clear()
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut line = String::new();
+        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        let process = Process(child);
+        let ready: Value = serde_json::from_str(&line).unwrap();
+        Self { address: ready["bootstrap"].as_str().unwrap().to_owned(), _process: process }
+    }
+
+    fn spawn(&self, line: &str) -> Child {
+        let line = line.replace('@', &format!("--bootstrap-server={}", self.address));
+        let mut command = Command::new(OTTLA);
+        command.args(line.split(' ')).env_clear();
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    }
+
+    /// Stdout, stderr and the exit code.
+    fn run(&self, line: &str, input: &str) -> (String, String, i32) {
+        let mut child = self.spawn(line);
+        child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+        let output = child.wait_with_output().unwrap();
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        (text(output.stdout), text(output.stderr), output.status.code().unwrap())
+    }
+
+    fn ok(&self, line: &str, input: &str) -> String {
+        let (out, err, code) = self.run(line, input);
+        assert_eq!(code, 0, "{line}: {out}{err}");
+        out
+    }
+}
+
+/// Without what differs from run to run, and without the order of Java's hash tables.
+fn comparable(command: &str, lines: Vec<String>) -> Vec<String> {
+    let masked = |mut line: String| {
+        for label in [
+            "TopicId: ",
+            "Cluster ID: ",
+            "CreateTime:",
+            "ClusterId:",
+            "HighWatermark:",
+            "directoryId",
+        ] {
+            if let Some(start) = line.find(label).map(|at| at + label.len()) {
+                let end = line[start..].find('\t').map_or(line.len(), |at| start + at);
+                line.replace_range(start..end, "*");
+            }
+        }
+        let Some((head, configs)) = line.split_once("\tConfigs: ") else { return line };
+        let mut configs: Vec<&str> = configs.split(',').collect();
+        configs.sort_unstable();
+        format!("{head}\tConfigs: {}", configs.join(","))
+    };
+    let mut lines: Vec<String> = lines.into_iter().map(masked).collect();
+    if command.starts_with("kafka-acls") {
+        // The first entry that is added has a space before it.
+        lines = lines.iter().map(|line| line.replace("> \t", ">\t")).collect();
+        lines.sort();
+    }
+    if command.starts_with("kafka-broker-api-versions") {
+        // One API of each form, so that a new API needs no new recording.
+        let kept = [">\tProduce(", ">\tOffsetDelete(", ">\tPushTelemetry("];
+        lines.retain(|line| {
+            !line.starts_with(">\t") || kept.iter().any(|api| line.starts_with(api))
+        });
+    }
+    lines
+}
+
+#[test]
+fn the_tools_answer_as_kafkas_do() {
+    let broker = Broker::start();
+    let mut differences = Vec::new();
+    for case in ANSWERS.split("\n$ ").skip(1) {
+        let command = case.lines().next().unwrap();
+        let input: String = case
+            .lines()
+            .filter_map(|line| Some(format!("{}\n", line.strip_prefix('<')?)))
+            .collect();
+        let recorded =
+            case.lines().filter(|line| line.starts_with('>') || line.starts_with("exit "));
+        let (out, err, code) = broker.run(command, &input);
+        let printed =
+            out.lines().map(|line| format!(">{}", line.replace(&broker.address, "HOST:PORT")));
+        let ours = comparable(
+            command,
+            printed.chain((code != 0).then(|| format!("exit {code}"))).collect(),
+        );
+        let kafkas = comparable(command, recorded.map(str::to_owned).collect());
+        if ours != kafkas {
+            differences.push(format!("{command}\n  Kafka: {kafkas:?}\n  Ottla: {ours:?}\n  {err}"));
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+fn an_option_that_would_be_ignored_is_refused() {
+    let broker = Broker::start();
+    for (line, reason) in [
+        ("kafka-topics @ --alter --topic t --delete-config a", "--delete-config is not supported"),
+        (
+            "kafka-topics @ --delete --topic .* --unavailable-partitions",
+            "cannot be used with --delete",
+        ),
+        ("kafka-console-consumer @ --topic t --formatter my.Avro", "only DefaultMessageFormatter"),
+        (
+            "kafka-console-consumer @ --topic t --value-deserializer my.Long",
+            "only StringDeserializer",
+        ),
+        (
+            "kafka-console-producer @ --topic t --property parse.keys=true",
+            "parse.keys is not supported",
+        ),
+        ("kafka-consumer-groups @ --delete --group g --topic t", "cannot be used with --delete"),
+        ("kafka-configs @ --describe --user a --client b", "exactly one entity"),
+        ("kafka-acls @ --remove --force --topic t --operation Read", "--allow-principal"),
+        ("kafka-acls @ --remove --topic t", "needs --force"),
+    ] {
+        let (out, err, code) = broker.run(line, "");
+        assert!(out.is_empty() && err.contains(reason) && code == 1, "{line}: {code} {out}{err}");
+    }
+}
+
+#[test]
+fn older_option_names_work_and_an_expression_spares_internal_topics() {
+    let broker = Broker::start();
+    let produce = format!("kafka-console-producer --broker-list {} --topic t", broker.address);
+    broker
+        .ok(&format!("{produce} --property parse.key=true --producer-property acks=1"), "k\tv\r\n");
+    let consume =
+        "kafka-console-consumer @ --whitelist t --max-messages 1 --property print.key=true";
+    let settings = "--consumer-property group.id=g --consumer-property auto.offset.reset=earliest";
+    assert_eq!(broker.ok(&format!("{consume} {settings}"), ""), "k\tv\n");
+    broker.ok("kafka-topics @ --delete --topic .*", "");
+    assert_eq!(broker.ok("kafka-topics @ --list", ""), "__consumer_offsets\n");
+}
+
+#[test]
+fn a_consumer_waits_for_its_topic_and_commits_at_a_signal() {
+    let broker = Broker::start();
+    let mut consumer = Process(broker.spawn("kafka-console-consumer @ --topic late --group g"));
+    let mut warnings = BufReader::new(consumer.0.stderr.take().unwrap()).lines();
+    assert!(warnings.next().unwrap().unwrap().contains("waiting"));
+    broker.ok("kafka-console-producer @ --topic late", "one\n");
+    let mut records = BufReader::new(consumer.0.stdout.take().unwrap()).lines();
+    assert_eq!(records.next().unwrap().unwrap(), "one");
+    let members = broker.ok("kafka-consumer-groups @ --describe --group g --members --verbose", "");
+    assert!(members.contains(" late:0 "), "{members}");
+    let reset =
+        "kafka-consumer-groups @ --reset-offsets --group g --topic late --to-earliest --execute";
+    assert!(broker.ok(reset, "").contains("the current state is Stable."));
+    kill_process(Pid::from_child(&consumer.0), Signal::INT).unwrap();
+    assert_eq!(warnings.next().unwrap().unwrap(), "Processed a total of 1 messages");
+    let offsets = broker.ok("kafka-consumer-groups @ --describe --group g", "");
+    let row: Vec<&str> = offsets.lines().last().unwrap().split_whitespace().collect();
+    assert_eq!(row, ["g", "late", "0", "1", "1", "0", "-", "-", "-"]);
+}
