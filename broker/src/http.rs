@@ -36,7 +36,7 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 
 use crate::access::Access;
-use crate::metrics::{Format, Scraper, quality};
+use crate::metrics::{Format, GroupLag, Scraper, quality};
 use crate::platform::clock::Clock;
 use crate::platform::stop::Stopping;
 use crate::services::Services;
@@ -270,8 +270,9 @@ impl Port {
         let gzip = quality(&all(headers, &ACCEPT_ENCODING), "gzip") > 0.0;
         let (mut scraper, services) =
             (Arc::clone(&self.scraper).lock_owned().await, Arc::clone(services));
+        let lag = GroupLag::collect(&services).await;
         let made = tokio::task::spawn_blocking(move || {
-            let text = scraper.scrape(&services, format);
+            let text = scraper.scrape(&services, &lag.map_err(io::Error::other)?, format);
             if gzip { compressed(&text) } else { Ok(text.into_bytes()) }
         });
         let body = match made.await.unwrap_or_else(|error| Err(io::Error::other(error))) {

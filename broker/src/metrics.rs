@@ -1,13 +1,14 @@
 //! What `/metrics` answers.
 //!
 //! Owns: joining what was counted as it happened ([`crate::platform::metrics`]) with what the broker's
-//! state says at the moment of the scrape, and what is measured between scrapes. Never: a request to another
-//! broker: a partition is told of by its leader, a group by its coordinator, the cluster by the active
-//! controller, so that sums over all brokers are right.
+//! state says at the moment of the scrape, and what is measured between scrapes. Invariant: a partition is
+//! reported by its leader, a group by its coordinator and the cluster by the active controller, so that sums
+//! over all brokers are right. Only [`lag`] sends requests to other brokers.
 
 mod backup;
 mod coordinators;
 mod exposition;
+mod lag;
 mod partitions;
 mod process;
 mod quorum;
@@ -22,6 +23,7 @@ use tokio::runtime::RuntimeMetrics;
 
 use self::exposition::{Exposition, Kind, Labels};
 pub(crate) use self::exposition::{Format, quality};
+pub(crate) use self::lag::GroupLag;
 use self::window::Window;
 use crate::services::Services;
 
@@ -43,7 +45,7 @@ impl Scraper {
     }
 
     /// Everything. Takes long where there are many partitions: not for a thread that serves clients.
-    pub(crate) fn scrape(&mut self, services: &Services, format: Format) -> String {
+    pub(crate) fn scrape(&mut self, services: &Services, lag: &GroupLag, format: Format) -> String {
         let mut counted = String::new();
         // Writing to a string does not fail.
         let _written = services.metrics.encode(&mut counted);
@@ -55,6 +57,7 @@ impl Scraper {
         tiers::encode(&mut out, services);
         backup::encode(&mut out, services);
         self.quorum.encode(&mut out, services);
+        lag.encode(&mut out);
         coordinators::encode(&mut out, services);
         out.finish(format)
     }

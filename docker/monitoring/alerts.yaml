@@ -43,6 +43,11 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.consumergroup }} has records to read in {{ $labels.topic }} and commits none"}
+      - alert: OttlaGroupLagUnknown
+        expr: sum by (consumergroup, topic) (ottla_consumergroup_lag_unknown_partitions) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "The lag of {{ $labels.consumergroup }} lacks {{ $value }} partitions of {{ $labels.topic }}: see `ottla group lag`"}
       - alert: OttlaBatchesRefused
         expr: sum by (error) (rate(ottla_produce_batches_refused_total[5m])) > 0
         for: 15m

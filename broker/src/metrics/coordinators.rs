@@ -3,10 +3,7 @@
 //! Owns: their series, under the names of Kafka's JMX beans and of kafka_exporter. Never: counts, asks or
 //! decides.
 
-use std::collections::BTreeMap;
-
 use ottla_coordinator::group::{ConsumerGroupState, GroupState, StreamsGroupState};
-use ottla_protocol::model::TopicName;
 
 use super::exposition::{Exposition, Kind, Labels};
 use crate::coordinators::runtime::ShardCounts;
@@ -15,7 +12,6 @@ use crate::maintenance::late_transactions;
 use crate::services::Services;
 
 pub(super) fn encode(out: &mut Exposition, services: &Services) {
-    encode_offsets(out, services);
     encode_groups(out, services);
     encode_streams(out, services);
     encode_rebalances(out, services);
@@ -63,43 +59,6 @@ fn labels(share: &Overview, state: Option<&str>) -> Labels {
             ("state", &state),
         ]),
     }
-}
-
-fn encode_offsets(out: &mut Exposition, services: &Services) {
-    let (mut offsets, mut lags, mut sums) = (Vec::new(), Vec::new(), BTreeMap::new());
-    for committed in services.groups.committed_offsets() {
-        let (group, topic) = (committed.group, committed.partition.topic);
-        let index = committed.partition.partition;
-        let labels =
-            Labels::of(&[("consumergroup", &group), ("topic", &topic), ("partition", &index)]);
-        let here = services.topics.by_name(&topic).and_then(|of| of.partition(index.get()).ok());
-        let lag = here.map(|of| of.high_watermark().since(committed.offset).max(0));
-        // A sum without one of its partitions would be no sum.
-        let sum = sums.entry((group, topic)).or_insert((0, Some(0)));
-        sum.0 += committed.offset.get();
-        sum.1 = sum.1.zip(lag).map(|(sum, lag)| sum + lag);
-        lags.extend(lag.map(|lag| (labels.clone(), lag)));
-        offsets.push((labels, committed.offset.get()));
-    }
-    let mut family = |of: &str, kind: Kind, help: &str, all: &[(Labels, i64)]| {
-        let mut family = out.family(&format!("kafka_consumergroup_{of}"), kind, help);
-        all.iter().for_each(|(labels, value)| family.series(labels, value));
-    };
-    family("current_offset", Kind::Gauge, "Committed offset of a group", &offsets);
-    // A group's coordinator is one broker, the leader of what it reads may be another.
-    let help = "Records between a group's committed offset and the end, as this broker's replica of the \
-                partition knows it; not told where this broker has none";
-    family("lag", Kind::Gauge, help, &lags);
-    let of = |(group, topic): &(TopicName, TopicName)| {
-        Labels::of(&[("consumergroup", group), ("topic", topic)])
-    };
-    let offsets: Vec<_> = sums.iter().map(|(key, (offset, _))| (of(key), *offset)).collect();
-    let lags: Vec<_> = sums.iter().filter_map(|(key, (_, lag))| Some((of(key), (*lag)?))).collect();
-    // A gauge may not have such a name.
-    let help = "Committed offsets of a group in a topic, added up";
-    family("current_offset_sum", Kind::Unknown, help, &offsets);
-    let help = "Lag of a group in a topic, where it is known for all partitions";
-    family("lag_sum", Kind::Unknown, help, &lags);
 }
 
 fn encode_groups(out: &mut Exposition, services: &Services) {

@@ -5,7 +5,7 @@
 use ottla_harness::TestCluster;
 use ottla_integration::http::{get, value};
 use ottla_integration::payload;
-use ottla_integration::{ask, logged, until};
+use ottla_integration::{ask, group, logged, until};
 use serde_json::{Value, json};
 
 const ALTER_CONFIGS: i16 = 44;
@@ -83,6 +83,48 @@ async fn a_cluster_says_how_it_is() {
     let now = scrape(&cluster, leader);
     assert!(value(&now, "kafka_server_replicamanager_isrshrinks_total").unwrap() > shrinks);
     assert!(value(&now, "kafka_server_replicamanager_isrexpands_total").unwrap() > expands);
+}
+
+#[tokio::test]
+async fn lag_covers_partitions_that_the_coordinator_does_not_hold() {
+    logged();
+    let mut cluster = TestCluster::builder()
+        .brokers(3)
+        .config("ottla.http.listener", "127.0.0.1:0")
+        .config("offsets.topic.num.partitions", "1")
+        .topic("t", 3)
+        .start()
+        .await
+        .unwrap();
+    for partition in 0..3 {
+        let records = [(&b"k"[..], &b"v"[..]); 4];
+        cluster.produce("t", partition, &records[..=partition as usize + 1]).await.unwrap();
+    }
+    let offset = |index: i32| json!({"PartitionIndex": index, "CommittedOffset": 1});
+    let commit = json!({"GroupId": "g", "GenerationIdOrMemberEpoch": -1, "MemberId": "",
+        "Topics": [{"Name": "t", "Partitions": [offset(0), offset(1), offset(2)]}]});
+    let coordinator = until("a commit", || {
+        let (node, address) = group::coordinator_of(cluster.address_of(1))?;
+        let answer = ask(&address, group::OFFSET_COMMIT, 7, &commit);
+        (answer["Topics"][0]["Partitions"][0]["ErrorCode"] == 0).then_some(node)
+    });
+    let lag = |index: i32| {
+        format!("kafka_consumergroup_lag{{consumergroup=\"g\",topic=\"t\",partition=\"{index}\"}}")
+    };
+    let total = "kafka_consumergroup_lag_sum{consumergroup=\"g\",topic=\"t\"}";
+    let unknown = "ottla_consumergroup_lag_unknown_partitions{consumergroup=\"g\",topic=\"t\"}";
+    until("the whole lag", || (sum(&cluster, total) == 6.0).then_some(()));
+    until("the lag of each partition, once", || {
+        ([0, 1, 2].map(|index| sum(&cluster, &lag(index))) == [1.0, 2.0, 3.0]).then_some(())
+    });
+
+    cluster.kill(coordinator % 3 + 1);
+    let text = until("one partition without a lag", || {
+        let mut texts = cluster.running().into_iter().map(|node| scrape(&cluster, node));
+        texts.find(|text| value(text, unknown) == Some(1.0))
+    });
+    assert_eq!(value(&text, total), None, "a partial sum");
+    assert_eq!((0..3).filter(|index| value(&text, &lag(*index)).is_some()).count(), 2);
 }
 
 fn configure(address: &str, kind: i8, name: &str, configs: &[(&str, Option<&str>)]) {

@@ -1,0 +1,180 @@
+//! Committed offsets and consumer lag, under the names of kafka_exporter.
+//!
+//! Owns: these series, and the ListOffsets requests by which a group's coordinator learns the high watermarks
+//! of partitions that other brokers lead. Never: fails a scrape. Invariant: a sum covers every partition
+//! that the group has committed to, or it is absent and `ottla_consumergroup_lag_unknown_partitions` says so.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::messages::ListOffsetsRequest;
+use ottla_protocol::model::{NodeId, PartitionId, TopicName};
+use tokio::task::JoinError;
+
+use super::exposition::{Exposition, Kind, Labels};
+use crate::coordinators::groups::GroupOffset;
+use crate::services::Services;
+
+/// How long a scrape waits for the leaders, which are all asked at once.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Every release serves this version of ListOffsets to other brokers.
+const LIST_OFFSETS: i16 = 7;
+const LATEST: i64 = -1;
+
+type Partition = (TopicName, i32);
+
+/// The partitions that are asked for in one request.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Destination {
+    leader: NodeId,
+    /// A leader without a majority delays its whole response, so such partitions get their own request.
+    has_majority: bool,
+}
+
+type Requests = BTreeMap<Destination, Vec<Partition>>;
+
+/// The offsets of the groups that this broker coordinates, and where their partitions end.
+#[derive(Debug, Default)]
+pub(crate) struct GroupLag {
+    committed: Vec<GroupOffset>,
+    high_watermarks: BTreeMap<Partition, i64>,
+}
+
+/// The totals of one group in one topic.
+#[derive(Debug, Default)]
+struct Totals {
+    offsets: i64,
+    lag: i64,
+    unknown_partitions: i64,
+}
+
+impl GroupLag {
+    /// Reads the committed offsets, and asks the leaders of their partitions for the high watermarks.
+    pub(crate) async fn collect(services: &Arc<Services>) -> Result<Self, JoinError> {
+        let shared = Arc::clone(services);
+        let (mut lag, requests) = tokio::task::spawn_blocking(move || Self::local(&shared)).await?;
+        let mut pending = Vec::new();
+        for (destination, partitions) in requests {
+            pending.push(high_watermarks(services, destination.leader, partitions));
+        }
+        lag.high_watermarks.extend(join_all(pending).await.into_iter().flatten());
+        Ok(lag)
+    }
+
+    /// What this broker knows itself. A follower's high watermark may be old: it stands in only where the
+    /// leader does not respond.
+    fn local(services: &Services) -> (Self, Requests) {
+        let committed = services.groups.committed_offsets();
+        let partitions: BTreeSet<Partition> = committed.iter().map(partition_of).collect();
+        let image = services.metadata.image();
+        let (mut high_watermarks, mut requests) = (BTreeMap::new(), Requests::new());
+        for (name, index) in partitions {
+            let replica = services.topics.by_name(&name).and_then(|of| of.partition(index).ok());
+            if let Some(replica) = replica {
+                high_watermarks.insert((name.clone(), index), replica.high_watermark().get());
+            }
+            let Some(topic) = image.topic(&name) else { continue };
+            let Some(state) = topic.partition(PartitionId(index)) else { continue };
+            let view = services.leaders.view(topic.id, PartitionId(index), state);
+            if let Some(leader) = view.leader.filter(|leader| *leader != services.node_id) {
+                let has_majority = view.isr.len() * 2 > state.replicas.len();
+                let destination = Destination { leader, has_majority };
+                requests.entry(destination).or_default().push((name, index));
+            }
+        }
+        (Self { committed, high_watermarks }, requests)
+    }
+
+    pub(super) fn encode(&self, out: &mut Exposition) {
+        let (mut offsets, mut lags) = (Vec::new(), Vec::new());
+        let mut totals: BTreeMap<(&TopicName, &TopicName), Totals> = BTreeMap::new();
+        for committed in &self.committed {
+            let (group, topic) = (&committed.group, &committed.partition.topic);
+            let index = &committed.partition.partition;
+            let labels =
+                Labels::of(&[("consumergroup", group), ("topic", topic), ("partition", index)]);
+            let offset = committed.offset.get();
+            let total = totals.entry((group, topic)).or_default();
+            total.offsets = total.offsets.saturating_add(offset);
+            match self.high_watermarks.get(&partition_of(committed)) {
+                Some(end) => {
+                    let lag = end.saturating_sub(offset).max(0);
+                    total.lag = total.lag.saturating_add(lag);
+                    lags.push((labels.clone(), lag));
+                }
+                None => total.unknown_partitions += 1,
+            }
+            offsets.push((labels, offset));
+        }
+        let by_topic = |value: fn(&Totals) -> Option<i64>| -> Vec<(Labels, i64)> {
+            let each = totals.iter().filter_map(|((group, topic), total)| {
+                Some((Labels::of(&[("consumergroup", group), ("topic", topic)]), value(total)?))
+            });
+            each.collect()
+        };
+        let mut family = |name: &str, kind: Kind, help: &str, all: &[(Labels, i64)]| {
+            let mut family = out.family(name, kind, help);
+            all.iter().for_each(|(labels, value)| family.series(labels, value));
+        };
+        let help = "Committed offset of a group";
+        family("kafka_consumergroup_current_offset", Kind::Gauge, help, &offsets);
+        let help = "Records between a group's committed offset and the partition's high watermark";
+        family("kafka_consumergroup_lag", Kind::Gauge, help, &lags);
+        // OpenMetrics does not allow a gauge's name to end in `_sum`.
+        let help = "Committed offsets of a group in a topic, added up";
+        let sums = by_topic(|total| Some(total.offsets));
+        family("kafka_consumergroup_current_offset_sum", Kind::Unknown, help, &sums);
+        let help = "Lag of a group in a topic, where it is known for all partitions";
+        let sums = by_topic(|total| (total.unknown_partitions == 0).then_some(total.lag));
+        family("kafka_consumergroup_lag_sum", Kind::Unknown, help, &sums);
+        let help = "Partitions that are missing from a group's lag because no leader responds";
+        let unknown = by_topic(|total| Some(total.unknown_partitions));
+        family("ottla_consumergroup_lag_unknown_partitions", Kind::Gauge, help, &unknown);
+    }
+}
+
+fn partition_of(committed: &GroupOffset) -> Partition {
+    (committed.partition.topic.clone(), committed.partition.partition.get())
+}
+
+/// Asks one leader; partitions for which it has no answer are left out.
+async fn high_watermarks(
+    services: &Services,
+    leader: NodeId,
+    partitions: Vec<Partition>,
+) -> Vec<(Partition, i64)> {
+    let request = request(&partitions);
+    let requests = &services.sharing.keeper.requests;
+    let response = match requests.ask(leader, LIST_OFFSETS, &request, LEADER_TIMEOUT).await {
+        Ok(response) => response,
+        Err(error) => {
+            tracing::debug!(%leader, %error, "no high watermarks for the consumer lag metrics");
+            return Vec::new();
+        }
+    };
+    let mut found = Vec::new();
+    for topic in &response.topics {
+        let name = TopicName::from(topic.name.0.as_str());
+        let answered = topic.partitions.iter().filter(|partition| partition.error_code == 0);
+        found.extend(answered.map(|of| ((name.clone(), of.partition_index), of.offset)));
+    }
+    found
+}
+
+/// `partitions` are sorted by topic.
+fn request(partitions: &[Partition]) -> ListOffsetsRequest {
+    let topics = partitions.chunk_by(|left, right| left.0 == right.0).map(|of_topic| {
+        let partitions = of_topic.iter().map(|(_, index)| {
+            ListOffsetsPartition::default()
+                .with_partition_index(*index)
+                .with_current_leader_epoch(-1)
+                .with_timestamp(LATEST)
+        });
+        let name = kafka_protocol::protocol::StrBytes::from_string(of_topic[0].0.to_string());
+        ListOffsetsTopic::default().with_name(name.into()).with_partitions(partitions.collect())
+    });
+    ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(topics.collect())
+}
