@@ -244,8 +244,8 @@ impl RuleArgs {
 
 async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
     let acls = args.acls()?;
-    let report = Report::table("acl grant", COLUMNS, acls.iter().map(row).collect());
     if args.dry_run.dry_run {
+        let report = Report::table("acl grant", COLUMNS, acls.iter().map(row).collect());
         return Ok(Report { dry_run: true, ..report });
     }
     let creations = acls.iter().map(|acl| {
@@ -260,6 +260,9 @@ async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
     });
     let request = CreateAclsRequest::default().with_creations(creations.collect());
     let answer = context.client().await?.any(|_| request.clone()).await?;
+    require_authorizer(answer.results.iter().map(|of| of.error_code))?;
+    let granted = acls.iter().zip(&answer.results).filter(|(_, of)| of.error_code == 0);
+    let report = Report::table("acl grant", COLUMNS, granted.map(|(acl, _)| row(acl)).collect());
     let failed = acls.iter().zip(&answer.results).filter(|(_, of)| of.error_code != 0);
     let errors = failed.map(|(acl, of)| {
         Failure::refused(
@@ -269,6 +272,17 @@ async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
         )
     });
     Ok(report.with_errors(errors.collect()))
+}
+
+/// One error instead of one for each rule where the cluster has no authorizer.
+fn require_authorizer(mut codes: impl Iterator<Item = i16>) -> Result<(), Failure> {
+    let code = ErrorCode::SecurityDisabled;
+    if !codes.any(|found| found == code.code()) {
+        return Ok(());
+    }
+    Err(Failure::refused("", code, Some("the cluster has no authorizer, so it has no ACLs")).fix(
+        "set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer on every node",
+    ))
 }
 
 async fn revoke(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
@@ -289,6 +303,7 @@ async fn revoke(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
     });
     let request = DeleteAclsRequest::default().with_filters(filters.collect());
     let answer = context.client().await?.any(|_| request.clone()).await?;
+    require_authorizer(answer.filter_results.iter().map(|of| of.error_code))?;
     let (mut gone, mut errors) = (Vec::new(), Vec::new());
     for (acl, of) in acls.iter().zip(&answer.filter_results) {
         if of.error_code != 0 {

@@ -142,7 +142,7 @@ pub(crate) enum ServerCommand {
     ///
     /// `--brokers 3` runs a cluster of three, in this one process.
     Dev(DevArgs),
-    /// Run a broker with a configuration
+    /// Run a production broker
     #[command(alias = "start")]
     Serve(ServeArgs),
 }
@@ -196,7 +196,7 @@ pub(crate) enum Command {
     Cert(CertCommand),
     /// Follow a client's path to the cluster and say where it breaks
     Doctor(DoctorArgs),
-    /// Words for your shell to complete, names of topics and groups among them
+    /// Generate shell completions, which include the names of topics and groups
     Completion(CompletionArgs),
     /// Help on a command; --json dumps the whole tree
     Help(HelpArgs),

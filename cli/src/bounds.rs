@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ottla_client::Client;
 use ottla_client::error::ClientError;
-use ottla_client::offsets::{self, Answers, EARLIEST, Isolation, LATEST, Partition};
+use ottla_client::offsets::{self, EARLIEST, ExplainedAnswers, Isolation, LATEST, Partition};
 
 use crate::failure::Failure;
 use crate::position::{Bounds, Position};
@@ -22,16 +22,21 @@ pub(crate) async fn of(
     let ask = async |time: i64| {
         let questions: BTreeMap<Partition, i64> =
             partitions.iter().map(|partition| (partition.clone(), time)).collect();
-        offsets::list(client, &questions, Isolation::ReadUncommitted).await
+        offsets::list_explained(client, &questions, Isolation::ReadUncommitted).await
     };
     let starts = ask(EARLIEST).await?;
     let ends = ask(LATEST).await?;
     let times = match place.and_then(Position::time) {
         Some(time) => ask(time).await?,
-        None => Answers::new(),
+        None => ExplainedAnswers::new(),
     };
     let (mut found, mut failures) = (Vec::new(), Vec::new());
     for partition in partitions {
+        // Without this answer the time would be taken for one after the last record.
+        if let Some(Err(error)) = times.get(partition) {
+            failures.push(Failure::partition(partition, error.clone()));
+            continue;
+        }
         match (starts.get(partition), ends.get(partition)) {
             (Some(Ok(start)), Some(Ok(end))) => {
                 let at_time = times.get(partition).and_then(|answer| answer.as_ref().ok());
@@ -39,8 +44,8 @@ pub(crate) async fn of(
                 let bounds = Bounds { start: start.offset, end: end.offset, at_time };
                 found.push((partition.clone(), bounds));
             }
-            (Some(Err(code)), _) | (_, Some(Err(code))) => {
-                failures.push(Failure::partition(partition, *code));
+            (Some(Err(error)), _) | (_, Some(Err(error))) => {
+                failures.push(Failure::partition(partition, error.clone()));
             }
             _ => {}
         }

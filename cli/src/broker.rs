@@ -179,7 +179,7 @@ async fn drain(context: &Context, args: &DrainArgs) -> Result<Report, Failure> {
         failures.push(late.fix("`ottla partition list --broker` shows them"));
     }
     let note = format!(
-        "broker {} leads {} less; later `ottla partition rebalance --apply` and `ottla partition elect` give \
+        "broker {} hands over the leadership of {}; later `ottla partition rebalance --apply` and `ottla partition elect` give \
          it its share again",
         args.id,
         units::count(led.len(), "partition")

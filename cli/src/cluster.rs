@@ -5,13 +5,17 @@
 //! Invariant: the verdict follows from what brokers answered, and is decided by pure functions.
 
 mod quorum;
+mod replication;
 mod restore;
 mod secret;
+
+use std::collections::BTreeSet;
 
 use clap::Subcommand;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_client::error::ClientError;
 use ottla_client::metadata::ClusterView;
+use ottla_client::outage::Outage;
 use ottla_client::quorum::{Quorum, Standing};
 use ottla_client::{Client, quorum as voters};
 use serde::Serialize;
@@ -22,7 +26,7 @@ use self::restore::RestoreArgs;
 use self::secret::SecretArgs;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{Column, Report};
+use crate::output::{Column, Format, Report, TableStyle};
 use crate::{rows, store_status};
 
 #[derive(Subcommand, Debug)]
@@ -162,6 +166,7 @@ async fn health(context: &Context) -> Result<Report, Failure> {
     let view = client.metadata(None).await?;
     let controller = controller(&client, &view).await?;
     let mut found = findings(&view, controller);
+    found.extend(replication_findings(&view));
     match voters::describe(&client).await {
         Ok(quorum) => found.extend(voter_findings(&quorum)),
         // Metadata in ZooKeeper.
@@ -190,11 +195,14 @@ fn verdict(found: &[Finding]) -> Report {
     let mut report = Report::table("cluster health", FINDINGS, rows::all(found));
     report.items = vec![item];
     report.condition_failed = unhealthy;
-    if found.is_empty() {
-        report.text = Some("healthy\n".to_owned());
+    // Warnings do not change the verdict, which scripts look for.
+    if !unhealthy {
+        let warnings =
+            (!found.is_empty()).then(|| report.render(Format::Table, TableStyle::default()));
+        report.text = Some(format!("{}healthy\n", warnings.unwrap_or_default()));
         if let Some(view) = report.views.first_mut() {
-            view.rows =
-                vec![json!({ "severity": "ok", "subject": Value::Null, "finding": "healthy" })];
+            let row = json!({ "severity": "ok", "subject": Value::Null, "finding": "healthy" });
+            view.rows.insert(0, row);
         }
     }
     report
@@ -216,6 +224,24 @@ fn voter_findings(quorum: &Quorum) -> Vec<Finding> {
     lost.into_iter().chain(each).collect()
 }
 
+/// Warnings of topics that do not survive the loss of a broker.
+fn replication_findings(view: &ClusterView) -> Vec<Finding> {
+    let finding = |risk: replication::Risk<'_>| {
+        let name = &risk.topic.name;
+        let selector = if risk.partitions.len() == risk.topic.partitions.len() {
+            name.clone()
+        } else {
+            format!("{name}:{}", ranges(&risk.partitions))
+        };
+        Finding {
+            severity: "warning",
+            subject: format!("topic {name}"),
+            finding: risk.text(&selector),
+        }
+    };
+    replication::risks(view).into_iter().map(finding).collect()
+}
+
 /// What the metadata alone says is wrong.
 fn findings(view: &ClusterView, controller: i32) -> Vec<Finding> {
     let mut found = Vec::new();
@@ -231,7 +257,10 @@ fn findings(view: &ClusterView, controller: i32) -> Vec<Finding> {
         let leaderless = listed(|partition| partition.leader < 0);
         let behind = listed(|of| of.leader >= 0 && !of.lacks_majority() && of.under_replicated());
         if !leaderless.is_empty() {
-            let text = format!("no leader for partitions {}", ranges(&leaderless));
+            let offline = topic.partitions.iter().filter_map(|of| Outage::offline(view, of));
+            let causes: BTreeSet<String> = offline.map(|outage| outage.cause()).collect();
+            let causes: String = causes.iter().map(|cause| format!("; {cause}")).collect();
+            let text = format!("no leader for partitions {}{causes}", ranges(&leaderless));
             add(format!("topic {}", topic.name), text);
         }
         let stuck = listed(|partition| partition.leader >= 0 && partition.lacks_majority());
@@ -299,7 +328,7 @@ mod tests {
         let found = findings(&view, 1);
         let texts: Vec<&str> = found.iter().map(|finding| finding.finding.as_str()).collect();
         let [leaderless, stuck, behind] = texts[..] else { panic!("{texts:?}") };
-        assert_eq!(leaderless, "no leader for partitions 0-1");
+        assert_eq!(leaderless, "no leader for partitions 0-1; brokers 1, 2, 3 are down");
         assert!(stuck.starts_with("no majority of replicas for partitions 4: "), "{stuck}");
         assert_eq!(behind, "replicas behind in partitions 2");
         assert!(verdict(&found).condition_failed);

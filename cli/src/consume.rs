@@ -6,14 +6,15 @@
 
 mod member_loop;
 mod sink;
+mod spans;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::Args;
 use ottla_client::Client;
-use ottla_client::fetcher::{FetchSettings, Fetcher, OutOfRange, Span};
-use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST, Partition};
+use ottla_client::fetcher::{FetchSettings, Fetcher, OutOfRange, Place, Span};
+use ottla_client::offsets::{Isolation, Partition};
 
 use crate::context::Context;
 use crate::failure::Failure;
@@ -26,6 +27,7 @@ use crate::record::format;
 use crate::select::{self, TopicPartitions};
 use crate::settings::Settings;
 use sink::{Flow, Sink, Writer};
+use spans::Unavailable;
 
 pub(crate) const COLUMNS: &[Column] = sink::COLUMNS;
 
@@ -98,6 +100,7 @@ pub(crate) async fn run(context: &Context, args: &ConsumeArgs) -> Result<Report,
         return Err(failure);
     }
     let group = args.group.as_deref().or_else(|| context.settings.get("group.id"));
+    let mut skipped = Unavailable::default();
     let (sink, ended) = if let Some(group) = group {
         if wanted.iter().any(|wanted| !wanted.partitions.is_empty()) {
             return Err(Failure::usage("a group divides the partitions itself: drop :PARTITIONS"));
@@ -105,23 +108,31 @@ pub(crate) async fn run(context: &Context, args: &ConsumeArgs) -> Result<Report,
         let topics: Vec<String> = selection.topics.iter().map(|topic| topic.name.clone()).collect();
         let settings = member_loop::settings(&context.settings, group, topics)?;
         let mut sink = Sink::start(writer.in_atomic_pieces());
-        let ended = member_loop::run(&client, settings, &plan, &mut sink).await?;
+        let ended = member_loop::run(&client, settings, &plan, &mut sink, &mut skipped).await?;
         (sink, ended)
     } else {
         let partitions = select::partitions(&selection.topics, &wanted)?;
-        let spans = spans(&client, &plan, &partitions).await?;
+        let (spans, unavailable) = spans::resolve(&client, &plan, &partitions).await?;
+        skipped = unavailable;
         if args.last.is_none() {
             writer.expect(&spans);
         }
         let mut sink = Sink::start(writer);
         let ended = match args.last {
             Some(last) => read_last(&client, &plan, spans, last, &mut sink).await?,
-            None => read(&client, &plan, spans, &mut sink).await?,
+            None if plan.is_bounded() => read(&client, &plan, spans, &mut sink).await?,
+            None => tokio::select! {
+                flow = follow(&client, &plan, spans, &mut skipped, &mut sink) => flow?,
+                () = interruption() => Flow::Interrupted,
+            },
         };
         (sink, ended)
     };
     sink.finish(ended).await?;
     let mut report = Report { command: "consume", text: Some(String::new()), ..Report::default() };
+    if plan.is_bounded() {
+        report.errors.extend(skipped.failures());
+    }
     if ended == Flow::Interrupted {
         report.errors.push(Failure::interrupted());
     }
@@ -203,44 +214,6 @@ impl Plan {
     }
 }
 
-/// Turns places into offsets, by asking the leaders for bounds and times.
-async fn spans(
-    client: &Arc<Client>,
-    plan: &Plan,
-    partitions: &[Partition],
-) -> Result<BTreeMap<Partition, Span>, Failure> {
-    let ask = async |time: i64| {
-        let questions: BTreeMap<Partition, i64> =
-            partitions.iter().map(|partition| (partition.clone(), time)).collect();
-        let answers = offsets::list(client, &questions, plan.fetch.isolation).await?;
-        let mut offsets = BTreeMap::new();
-        for (partition, answer) in answers {
-            let found = answer.map_err(|code| Failure::partition(&partition, code))?;
-            offsets.insert(partition, found.offset);
-        }
-        Ok::<_, Failure>(offsets)
-    };
-    let from = plan.default_start();
-    let starts = ask(EARLIEST).await?;
-    let ends = ask(LATEST).await?;
-    let at = async |place: Option<Position>| match place.and_then(Position::time) {
-        Some(time) => ask(time).await,
-        None => Ok(BTreeMap::new()),
-    };
-    let (from_times, to_times) = (at(Some(from)).await?, at(plan.span.to).await?);
-    let mut spans = BTreeMap::new();
-    for partition in partitions {
-        let of = |offsets: &BTreeMap<Partition, i64>| {
-            offsets.get(partition).copied().filter(|offset| *offset >= 0)
-        };
-        let bounds =
-            Bounds { start: of(&starts).unwrap_or(0), end: of(&ends).unwrap_or(0), at_time: None };
-        let span = plan.span(bounds, from, (of(&from_times), of(&to_times)));
-        spans.insert(partition.clone(), span);
-    }
-    Ok(spans)
-}
-
 /// Reads backwards, in pieces of twice the size each, until every partition has given `count` records or is
 /// read to its start: the ends of transactions, what was aborted and what was compacted away have offsets,
 /// too, and a filter lets some pass only.
@@ -272,6 +245,43 @@ async fn read_last(
         size = size.saturating_mul(2);
     }
     Ok(Flow::Done)
+}
+
+/// Reads without an end offset. Partitions that are unavailable at first join the others when they are back.
+async fn follow(
+    client: &Arc<Client>,
+    plan: &Plan,
+    mut spans: BTreeMap<Partition, Span>,
+    unavailable: &mut Unavailable,
+    sink: &mut Sink,
+) -> Result<Flow, Failure> {
+    unavailable.warn();
+    let written = sink.written();
+    let mut places: BTreeMap<Partition, Place> = BTreeMap::new();
+    loop {
+        places.extend(spans.into_iter().map(|(partition, span)| (partition, Place::at(span.from))));
+        written.begin(places.clone());
+        let from = |place: &Place| Span { from: place.offset, until: None };
+        let open = places.iter().map(|(partition, place)| (partition.clone(), from(place)));
+        let epochs = places.iter().map(|(partition, place)| (partition.clone(), place.epoch));
+        let mut fetcher =
+            Fetcher::resume(Arc::clone(client), plan.fetch, open.collect(), &epochs.collect());
+        let has_work = !places.is_empty() || unavailable.is_empty();
+        spans = tokio::select! {
+            flow = sink.take_all(&mut fetcher), if has_work => {
+                return flow;
+            }
+            returned = unavailable.returned(client, plan) => match returned {
+                Ok(spans) => spans,
+                Err(failure) => {
+                    sink.halt().await;
+                    return Err(failure);
+                }
+            },
+        };
+        sink.halt().await;
+        places = written.places();
+    }
 }
 
 /// Reads to the end, to the limit or until interrupted.

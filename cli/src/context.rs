@@ -106,10 +106,12 @@ impl Context {
         if !interactive {
             let failure = Failure::new(
                 "CONSENT_NEEDED",
-                format!("{question}: this cannot be undone and nobody can be asked here"),
+                format!(
+                    "{question}: this cannot be undone, and there is no terminal to confirm it"
+                ),
                 Exit::Usage,
             );
-            let failure = failure.fix("repeat it with --yes, or look with --dry-run");
+            let failure = failure.fix("confirm with --yes, or preview with --dry-run");
             return Consent::Withheld(Box::new(plan.with_errors(vec![failure])));
         }
         let mut err = std::io::stderr().lock();

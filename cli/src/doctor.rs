@@ -226,6 +226,7 @@ async fn write_and_read(client: &Arc<Client>, topic: &str) -> Result<String, Fai
     let partitions = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX);
     let mut producer = Producer::open(Arc::clone(client), settings).await?;
     producer.add_topic(topic, partitions);
+    producer.note_leaders(&found);
     let now = ottla_protocol::model::Timestamp(jiff::Timestamp::now().as_millisecond());
     let value = format!("ottla doctor {} {}", std::process::id(), now.0);
     let record = ottla_protocol::records::NewRecord {

@@ -4,6 +4,7 @@
 //! it is about; `fix` is a sentence the user can act on.
 
 use ottla_client::error::ClientError;
+use ottla_client::leaders::PartitionError;
 use ottla_client::offsets::Partition;
 use ottla_client::producer::ProduceError;
 use ottla_protocol::error_code::ErrorCode;
@@ -44,9 +45,15 @@ impl Failure {
         Self::item(target, code.name(), message)
     }
 
-    /// A partition that its leader refused something for.
-    pub(crate) fn partition((topic, index): &Partition, code: ErrorCode) -> Self {
-        Self::refused(format!("{topic}-{index}"), code, None)
+    /// A partition for which a request failed.
+    pub(crate) fn partition((topic, index): &Partition, error: impl Into<PartitionError>) -> Self {
+        let error = error.into();
+        Self::refused(format!("{topic}-{index}"), error.code, Some(&error.to_string()))
+    }
+
+    /// The same as a note, for a command that has its result in spite of it.
+    pub(crate) fn warning(&self) -> String {
+        format!("warning: {}: {}", self.target, self.message)
     }
 
     pub(crate) fn new(code: &str, message: impl Into<String>, exit: Exit) -> Self {
@@ -100,7 +107,9 @@ impl Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let exit = match &error {
-            ClientError::NoMajority { .. } | ClientError::NotKafka { .. } => Exit::Unreachable,
+            ClientError::NoMajority { .. }
+            | ClientError::NotKafka { .. }
+            | ClientError::Unavailable { .. } => Exit::Unreachable,
             error if error.is_of_connection() => Exit::Unreachable,
             _ => Exit::ItemFailed,
         };

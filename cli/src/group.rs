@@ -16,13 +16,15 @@ use clap::Subcommand;
 use ottla_client::Client;
 use ottla_client::error::ClientError;
 use ottla_client::groups::{self, Committed, GroupView, Pending};
+use ottla_client::leaders::PartitionError;
 use ottla_client::offsets::{self, Isolation, LATEST, Partition};
 use ottla_client::shares::{self, SHARE, SharePlace, ShareWork};
+use ottla_protocol::error_code::ErrorCode;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
-use crate::select;
+use crate::{coordinators, select};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum GroupCommand {
@@ -86,6 +88,8 @@ struct GroupOffsets {
     committed: BTreeMap<Partition, Committed>,
     /// Ends of committed and assigned partitions; partitions that are gone have none.
     ends: BTreeMap<Partition, i64>,
+    /// Partitions that exist and whose end is not known, with the reason.
+    unavailable: BTreeMap<Partition, PartitionError>,
     /// What a share group has left; it may be done with records behind others.
     left: BTreeMap<Partition, i64>,
     /// What the members of a share group have.
@@ -110,19 +114,51 @@ impl GroupOffsets {
         let committed = self.committed.get(partition)?;
         self.ends.get(partition).map(|end| (end - committed.offset).max(0))
     }
+
+    /// Why the lag of a partition with a committed offset is not known.
+    fn gap(&self, partition: &Partition) -> Option<&PartitionError> {
+        let is_missing = self.committed.contains_key(partition) && self.lag(partition).is_none();
+        self.unavailable.get(partition).filter(|_| is_missing)
+    }
+
+    /// One failure for each partition whose lag is not known.
+    fn gaps(&self) -> Vec<Failure> {
+        let failure = |partition: &Partition| {
+            let failure = Failure::partition(partition, self.gap(partition)?.clone());
+            let message =
+                format!("the lag of group {} is unknown: {}", self.view.id, failure.message);
+            Some(Failure { message, ..failure })
+        };
+        self.unavailable.keys().filter_map(failure).collect()
+    }
+
+    /// The lag of all partitions; `None` when nothing was committed, or a part of it is not known.
+    fn total_lag(&self) -> Option<i64> {
+        let lags: Vec<i64> = self.partitions().iter().filter_map(|of| self.lag(of)).collect();
+        (!lags.is_empty() && self.gaps().is_empty()).then(|| lags.iter().sum())
+    }
 }
 
 /// Reads a group, its commits and the ends of their partitions.
 async fn with_offsets(client: &Arc<Client>, group: &str) -> Result<GroupOffsets, Failure> {
     let view = existing(client, group).await?;
     let Places { committed, left, work } = places(client, &view).await?;
-    let mut offsets = GroupOffsets { view, committed, ends: BTreeMap::new(), left, work };
+    let (ends, unavailable) = (BTreeMap::new(), BTreeMap::new());
+    let mut offsets = GroupOffsets { view, committed, ends, unavailable, left, work };
     let questions = offsets.partitions().into_iter().map(|partition| (partition, LATEST));
-    let answers = offsets::list(client, &questions.collect(), Isolation::ReadUncommitted).await?;
-    offsets.ends = answers
-        .into_iter()
-        .filter_map(|(partition, answer)| Some((partition, answer.ok()?.offset)))
-        .collect();
+    let answers =
+        offsets::list_explained(client, &questions.collect(), Isolation::ReadUncommitted).await?;
+    for (partition, answer) in answers {
+        match answer {
+            Ok(end) => {
+                offsets.ends.insert(partition, end.offset);
+            }
+            Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {}
+            Err(error) => {
+                offsets.unavailable.insert(partition, error);
+            }
+        }
+    }
     Ok(offsets)
 }
 
@@ -150,12 +186,10 @@ async fn places(client: &Client, view: &GroupView) -> Result<Places, Failure> {
 
 /// The group, or a failure with the nearest name.
 async fn existing(client: &Client, group: &str) -> Result<GroupView, Failure> {
+    coordinators::GROUPS.require_online(client, group).await?;
     match groups::describe(client, group).await {
         Ok(view) => Ok(view),
-        Err(ClientError::Refused {
-            code: ottla_protocol::error_code::ErrorCode::GroupIdNotFound,
-            ..
-        }) => {
+        Err(ClientError::Refused { code: ErrorCode::GroupIdNotFound, .. }) => {
             let known = groups::list(client).await?;
             Err(select::no_such_group(group, known.iter().map(|known| known.id.as_str())))
         }

@@ -15,7 +15,9 @@ mod completion;
 mod config;
 mod consume;
 mod context;
+mod coordinators;
 mod doctor;
+mod escape;
 mod exit;
 mod failure;
 mod file;
@@ -168,7 +170,7 @@ async fn watch(cli: &Cli, context: &Context, period: std::time::Duration, word: 
         let report = once(cli, context).await;
         word.take();
         let exit = if context.format == Format::Json {
-            print(&format!("{}\n", report.document()));
+            print(&report.json_line());
             report.exit()
         } else {
             if context.style.colour {
@@ -192,7 +194,7 @@ fn is_stream(command: &str) -> bool {
 fn show(report: &Report, format: Format, style: TableStyle) -> Exit {
     let text = match (is_stream(report.command), format) {
         (true, Format::Json) if report.errors.is_empty() => String::new(),
-        (true, Format::Json) => format!("{}\n", report.document()),
+        (true, Format::Json) => report.json_line(),
         _ => report.render(format, style),
     };
     let mut exit = report.exit();

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::position::{Clock, Position};
-use crate::units;
+use crate::{escape, units};
 
 pub(crate) use table::TableStyle;
 
@@ -174,6 +174,11 @@ impl Report {
         document
     }
 
+    /// The document as one line of a stream.
+    pub(crate) fn json_line(&self) -> String {
+        format!("{}\n", escape::json(&self.document().to_string()))
+    }
+
     /// What goes to stdout.
     pub(crate) fn render(&self, format: Format, style: TableStyle) -> String {
         match format {
@@ -181,9 +186,10 @@ impl Report {
                 let mut text = serde_json::to_string_pretty(&self.document())
                     .unwrap_or_else(|error| format!("{{\"error\":\"{error}\"}}"));
                 text.push('\n');
-                text
+                escape::json(&text).into_owned()
             }
-            Format::Yaml => yaml::render(&self.document()),
+            // It quotes such strings as JSON does.
+            Format::Yaml => escape::json(&yaml::render(&self.document())).into_owned(),
             Format::Tsv => self.views.first().map(tsv).unwrap_or_default(),
             Format::Table | Format::Wide => self.tables(format, style),
         }
@@ -222,11 +228,20 @@ fn tsv(view: &View) -> String {
     let mut out = String::new();
     for row in &view.rows {
         let cells: Vec<String> =
-            view.columns.iter().map(|column| plain(field(row, column.field))).collect();
+            view.columns.iter().map(|column| tsv_cell(field(row, column.field))).collect();
         out.push_str(&cells.join("\t"));
         out.push('\n');
     }
     out
+}
+
+/// A cell that no spreadsheet evaluates.
+fn tsv_cell(value: &Value) -> String {
+    let cell = plain(value);
+    if value.is_number() || !escape::is_formula(cell.as_bytes()) {
+        return cell;
+    }
+    format!("\\x{:02x}{}", cell.as_bytes()[0], &cell[1..])
 }
 
 fn field<'a>(row: &'a Value, path: &str) -> &'a Value {
@@ -236,17 +251,12 @@ fn field<'a>(row: &'a Value, path: &str) -> &'a Value {
 /// A text of users as a terminal may show it, and in one line: characters that would move the cursor, colour
 /// what follows or turn it around are written as escapes.
 pub(crate) fn visible(text: &str) -> String {
-    escaped(text, |c| c.is_control() || is_turning(c))
+    escaped(text, escape::is_unsafe)
 }
 
 /// The same for sentences of several lines.
 pub(crate) fn lines(text: &str) -> String {
-    escaped(text, |c| c != '\n' && (c.is_control() || is_turning(c)))
-}
-
-/// Whether a character changes the direction of what stands behind it.
-const fn is_turning(c: char) -> bool {
-    matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    escaped(text, |c| c != '\n' && escape::is_unsafe(c))
 }
 
 fn escaped(text: &str, is_unseen: impl Fn(char) -> bool) -> String {
@@ -337,6 +347,17 @@ mod tests {
         assert!(wide.lines().count() == 2 && wide.contains(seen), "{wide:?}");
         assert_eq!(lines("a\nb\x07"), "a\nb\\x07");
         assert_eq!(visible("grün 語"), "grün 語");
+    }
+
+    #[test]
+    fn names_are_no_formulas_in_tsv_and_no_controls_in_documents() {
+        let row = json!({"name": "=1+\u{9b}", "size": -1, "deep": {"id": "-a"}});
+        let report = Report::table("test list", COLUMNS, vec![row]);
+        let render = |format| report.render(format, TableStyle::default());
+        assert_eq!(render(Format::Tsv), "\\x3d1+\\x9b\t-1\t-a\n");
+        for text in [render(Format::Json), render(Format::Yaml), report.json_line()] {
+            assert!(text.contains(r#""=1+\u009b""#), "{text}");
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 mod age;
 mod input;
+mod json_input;
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
@@ -16,23 +17,25 @@ use clap::{Args, ValueEnum};
 use ottla_client::Client;
 use ottla_client::metadata::TopicView;
 use ottla_client::offsets::Partition;
+use ottla_client::outage::Outage;
 use ottla_client::producer::{Acks, Producer, ProducerSettings, Sent, Target, TransactionSettings};
 use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::{Codec, Compression, NewRecord};
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use crate::context::Context;
+use crate::context::{Context, warn};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interruption::interruption;
 use crate::output::{Column, Format, Kind, Report};
 use crate::progress::Progress;
-use crate::record::json;
+use crate::record::parse::{JsonRecord, parse};
 use crate::settings::Settings;
-use crate::{rows, select};
+use crate::{rows, select, units};
 use age::Ages;
 use input::{Break, Chunk};
+use json_input::JsonInput;
 
 /// How long an interrupted command goes on with what it had read: less than `docker stop` waits.
 const LAST_WORD: Duration = Duration::from_secs(5);
@@ -65,6 +68,9 @@ pub(crate) struct ProduceArgs {
     /// A value that is this text becomes null (a tombstone)
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
+    /// A key that is this text becomes null; kafka-console-consumer prints `null`
+    #[arg(long, value_name = "TEXT", requires = "key_separator")]
+    null_key: Option<String>,
     /// none, gzip, snappy, lz4, zstd; with a level as in zstd:9
     #[arg(long, short = 'z', value_name = "CODEC[:LEVEL]")]
     compression: Option<String>,
@@ -91,7 +97,7 @@ enum Input {
     Lines,
     /// One record per line, byte for byte up to the line feed
     Raw,
-    /// One record per line, as `consume --format json` writes it
+    /// JSON records, as `consume --format json`, `kcat -J` or `rpk topic consume` write them
     Json,
 }
 
@@ -121,7 +127,7 @@ pub(crate) async fn run(context: &Context, args: &ProduceArgs) -> Result<Report,
     let (left, every) = (args.commit_every, args.commit_every);
     let mut writer = Writer { client, producer, left, every, ages: Ages::default() };
     if let Some(topic) = &topic {
-        writer.add(topic);
+        writer.add(topic).await?;
     }
     let copied = copy_until_interrupted(&lines, &mut writer, is_transactional).await;
     let is_interrupted = copied.as_ref().is_err_and(|failure| failure.exit == Exit::Interrupted);
@@ -184,9 +190,22 @@ struct Writer {
 }
 
 impl Writer {
-    fn add(&mut self, topic: &TopicView) {
+    async fn add(&mut self, topic: &TopicView) -> Result<(), Failure> {
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         self.producer.add_topic(&topic.name, partitions);
+        self.producer.note_leaders(topic);
+        if topic.partitions.iter().all(|partition| partition.leader >= 0) {
+            return Ok(());
+        }
+        let brokers = self.client.metadata(Some(&[])).await?;
+        let timeout = units::duration(self.client.options().endurance);
+        for partition in &topic.partitions {
+            if let Some(outage) = Outage::offline(&brokers, partition) {
+                let name = format!("{}-{}", topic.name, partition.index);
+                warn(&format!("{name}: {outage}; a record for it waits up to {timeout}"));
+            }
+        }
+        Ok(())
     }
 
     async fn push(
@@ -197,7 +216,7 @@ impl Writer {
     ) -> Result<(), Failure> {
         if !self.producer.knows(topic) {
             let found = existing_topic(&self.client, topic).await?;
-            self.add(&found);
+            self.add(&found).await?;
         }
         self.producer.push(topic, target, record).await?;
         if let Some(left) = &mut self.left {
@@ -220,13 +239,18 @@ async fn copy(
     // Whoever types the records sees them, and would type on behind the progress.
     let mut progress = (!io::stdin().is_terminal()).then(|| Progress::new("produced", None));
     let mut number = 0u64;
+    let mut json = JsonInput::default();
     while let Some(chunk) = input.recv().await {
         let chunk = chunk.map_err(|error| unreadable(&error))?;
         let mut bytes = 0;
         for line in chunk.lines(lines.end()) {
             number += 1;
             bytes += line.len() as u64;
-            lines.push(line, number, writer).await?;
+            if lines.input != Input::Json {
+                lines.push(line, number, writer).await?;
+            } else if let Some(record) = json.push(line, number)? {
+                lines.push_json(&record, number, writer).await?;
+            }
         }
         if let Some(progress) = &mut progress {
             progress.add(chunk.lines(Break::Lf).count() as u64, bytes);
@@ -236,7 +260,7 @@ async fn copy(
             writer.producer.flush().await?;
         }
     }
-    Ok(())
+    json.finish()
 }
 
 /// The report of what was acknowledged, and of what went wrong before and at the end.
@@ -370,6 +394,7 @@ struct LineReader {
     separator: Option<Vec<u8>>,
     key: Option<Vec<u8>>,
     null: Option<Vec<u8>>,
+    null_key: Option<Vec<u8>>,
     headers: Vec<(String, String)>,
 }
 
@@ -402,16 +427,17 @@ impl LineReader {
             separator,
             key: args.key.as_ref().map(|key| key.clone().into_bytes()),
             null: args.null.as_ref().map(|text| text.clone().into_bytes()),
+            null_key: args.null_key.as_ref().map(|text| text.clone().into_bytes()),
             headers: headers?,
         })
     }
 
     async fn push(&self, line: &[u8], number: u64, writer: &mut Writer) -> Result<(), Failure> {
         let now = Timestamp(jiff::Timestamp::now().as_millisecond());
-        if self.input == Input::Json {
-            return self.push_json(line, number, now, writer).await;
-        }
         let line = if number == 1 { self.without_mark(line)? } else { line };
+        if number == 1 && self.input == Input::Lines {
+            check_first_line(line)?;
+        }
         let (key, value) = self.split(line, number)?;
         let headers: Vec<(&str, Option<&[u8]>)> = self.own_headers().collect();
         let target = self.partition.map_or(Target::Any, Target::Partition);
@@ -447,18 +473,11 @@ impl LineReader {
 
     async fn push_json(
         &self,
-        line: &[u8],
+        record: &JsonRecord,
         number: u64,
-        now: Timestamp,
         writer: &mut Writer,
     ) -> Result<(), Failure> {
-        if line.iter().all(u8::is_ascii_whitespace) {
-            return Ok(());
-        }
-        let record = json::parse(line).map_err(|error| {
-            Failure::usage(format!("line {number} of stdin: {error}"))
-                .fix("--input lines takes lines as they are")
-        })?;
+        let now = Timestamp(jiff::Timestamp::now().as_millisecond());
         let mut headers: Vec<(&str, Option<&[u8]>)> =
             record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
         headers.extend(self.own_headers());
@@ -488,12 +507,35 @@ impl LineReader {
                     let text = String::from_utf8_lossy(separator).into_owned();
                     Failure::usage(format!("line {number} of stdin has no {text:?} after a key"))
                 })?;
-                (Some(&line[..at]), &line[at + separator.len()..])
+                (
+                    Some(&line[..at]).filter(|key| self.null_key.as_deref() != Some(key)),
+                    &line[at + separator.len()..],
+                )
             }
         };
         let null = self.null.as_deref() == Some(value);
         Ok((key, (!null).then_some(value)))
     }
+}
+
+/// Recognizes the exports of other tools, whose metadata would silently become part of keys or values.
+fn check_first_line(line: &[u8]) -> Result<(), Failure> {
+    let column = line.iter().position(|byte| *byte == b'\t').map_or(&[][..], |end| &line[..end]);
+    let is_numbered = |label: &str| {
+        let number = column.strip_prefix(label.as_bytes());
+        number.is_some_and(|number| !number.is_empty() && number.iter().all(u8::is_ascii_digit))
+    };
+    if matches!(column, b"NO_TIMESTAMP" | b"NO_HEADERS")
+        || ["CreateTime:", "LogAppendTime:", "Partition:", "Offset:"].into_iter().any(is_numbered)
+    {
+        let cause = "stdin has the metadata columns of kafka-console-consumer, which cannot be read \
+                     back: export with `ottla consume --format json`, or print keys and values only";
+        return Err(Failure::usage(cause).fix("--input raw takes lines as they are"));
+    }
+    if parse(line).is_ok_and(|record| record.is_exported) {
+        warn("each line is stored whole as a value; --input json reads exported records");
+    }
+    Ok(())
 }
 
 /// `\t`, `\n`, `\0` and `\\` in a separator.
@@ -516,6 +558,7 @@ mod tests {
             separator: separator.map(unescape),
             key: None,
             null: null.map(|text| text.as_bytes().to_vec()),
+            null_key: null.map(|text| text.as_bytes().to_vec()),
             headers: Vec::new(),
         }
     }
@@ -543,6 +586,18 @@ mod tests {
             assert_eq!(raw.without_mark(wrong).expect("as it is"), wrong);
         }
         assert_eq!(lines.without_mark(b"\0\0\0\x01x").expect("bytes"), b"\0\0\0\x01x");
+    }
+
+    #[test]
+    fn output_of_the_console_consumer_is_read_or_refused() {
+        let lines = reader(Some("\\t"), Some("null"));
+        assert_eq!(lines.split(b"null\tnull", 1).expect("a record"), (None, None));
+        for line in ["CreateTime:1700000000000\tk\tv", "Offset:0\tv", "NO_HEADERS\tv"] {
+            assert!(check_first_line(line.as_bytes()).is_err(), "{line}");
+        }
+        for line in ["k\tv", "Offset:12", "Partition:a\tv", ""] {
+            assert!(check_first_line(line.as_bytes()).is_ok(), "{line}");
+        }
     }
 
     #[test]

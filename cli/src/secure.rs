@@ -31,7 +31,14 @@ impl Entry for Secured {
     }
 
     fn explain(&self, error: &std::io::Error) -> Option<Explained> {
-        let Obstacle { cause, cure } = Obstacle::of(error)?;
+        let Obstacle { mut cause, cure } = Obstacle::of(error)?;
+        if let Some(login) = &self.0.login
+            && error.kind() == std::io::ErrorKind::PermissionDenied
+            && !login.user.is_empty()
+        {
+            let reason = cause.strip_prefix("Authentication failed: ").unwrap_or(&cause);
+            cause = format!("authentication failed for user {}: {reason}", login.user);
+        }
         Some(Explained { cause, cure })
     }
 }

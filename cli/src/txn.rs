@@ -71,6 +71,7 @@ impl TxnCommand {
 
 /// The transactional id, or a failure with the nearest one.
 async fn existing(client: &Arc<Client>, id: &str) -> Result<TransactionView, Failure> {
+    crate::coordinators::TRANSACTIONS.require_online(client, id).await?;
     match transactions::describe(client, id).await {
         Ok(view) => Ok(view),
         Err(ClientError::Refused { code: ErrorCode::TransactionalIdNotFound, .. }) => {

@@ -23,7 +23,7 @@ use ottla_protocol::error_code::ErrorCode;
 pub use ottla_protocol::messages::PartitionTier;
 
 use crate::error::ClientError;
-use crate::leaders::{self, Answers};
+use crate::leaders::{self, Answers, Responses};
 use crate::metadata::ClusterView;
 use crate::offsets::Partition;
 use crate::{Client, Lane, text};
@@ -159,15 +159,14 @@ pub async fn delete_records(
     before: &BTreeMap<Partition, i64>,
 ) -> Result<Answers<i64>, ClientError> {
     // What was deleted can be deleted again.
-    let ask = async |leader, asked| delete_records_at(client, leader, asked).await;
-    leaders::ask(client, before, ask).await
+    leaders::ask(client, before, |asked| delete_records_at(client, asked.leader, asked.of)).await
 }
 
 async fn delete_records_at(
     client: &Client,
     leader: i32,
     before: BTreeMap<Partition, i64>,
-) -> Result<Answers<i64>, ClientError> {
+) -> Result<Responses<i64>, ClientError> {
     let timeout = client.timeout_ms();
     let response = client
         .broker::<DeleteRecordsRequest>(leader, |_| {
@@ -187,7 +186,7 @@ async fn delete_records_at(
             DeleteRecordsRequest::default().with_topics(topics.collect()).with_timeout_ms(timeout)
         })
         .await?;
-    let mut answers = Answers::new();
+    let mut answers = Responses::new();
     for topic in response.topics {
         for found in topic.partitions {
             let code = ErrorCode::from_code(found.error_code);

@@ -74,6 +74,11 @@ impl Connection {
                 })?;
                 let entered = entered.map_err(|error| {
                     let (cause, cure) = explain(Some(entry), &error);
+                    if error.kind() == std::io::ErrorKind::PermissionDenied {
+                        let address = address.to_owned();
+                        let attempt = Attempt { address, cause, cure, is_login_refused: true };
+                        return ClientError::Unreachable(vec![attempt]);
+                    }
                     let cause = format!("does not let this client in: {cause}");
                     unreachable(address, cause, cure)
                 })?;
@@ -378,7 +383,8 @@ pub fn cause_text(error: &std::io::Error) -> String {
 }
 
 fn unreachable(address: &str, cause: String, cure: Option<String>) -> ClientError {
-    ClientError::Unreachable(vec![Attempt { address: address.to_owned(), cause, cure }])
+    let address = address.to_owned();
+    ClientError::Unreachable(vec![Attempt { address, cause, cure, is_login_refused: false }])
 }
 
 /// The API's name, or its number when it is newer than this program.

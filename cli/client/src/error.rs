@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use ottla_protocol::error_code::ErrorCode;
 
+use crate::outage::Outage;
+
 /// What a broker's address answered to an attempt to connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempt {
@@ -14,16 +16,20 @@ pub struct Attempt {
     pub cause: String,
     /// What to change, where that is known.
     pub cure: Option<String>,
+    /// The broker was reached and rejected the SASL credentials.
+    pub is_login_refused: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    #[error("no broker can be reached: {}", attempts_text(.0))]
+    #[error("{}", attempts_text(.0))]
     Unreachable(Vec<Attempt>),
     #[error("{address} closed the connection while {api} was under way: {cause}")]
     Closed { address: String, api: String, cause: String, cure: Option<String> },
     #[error("no answer to {what} within {}", span(*after))]
     TimedOut { what: String, after: Duration },
+    #[error("{partition} has {outage} (waited {})", span(*after))]
+    Unavailable { partition: String, outage: Outage, after: Duration },
     #[error("{address} does not serve {api}{offered}")]
     Unsupported {
         address: String,
@@ -47,9 +53,12 @@ pub enum ClientError {
 }
 
 fn attempts_text(attempts: &[Attempt]) -> String {
+    if let Some(Attempt { address, cause, .. }) = attempts.iter().find(|of| of.is_login_refused) {
+        return format!("{address}: {cause}");
+    }
     let each: Vec<String> =
         attempts.iter().map(|attempt| format!("{} {}", attempt.address, attempt.cause)).collect();
-    each.join("; ")
+    format!("no broker can be reached: {}", each.join("; "))
 }
 
 fn nodes(ids: &[i32]) -> String {
@@ -91,7 +100,11 @@ impl ClientError {
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
+            Self::Unreachable(attempts) if attempts.iter().any(|of| of.is_login_refused) => {
+                ErrorCode::SaslAuthenticationFailed.name()
+            }
             Self::Unreachable(_) => "UNREACHABLE",
+            Self::Unavailable { .. } => ErrorCode::LeaderNotAvailable.name(),
             Self::Closed { .. } => "CONNECTION_CLOSED",
             Self::TimedOut { .. } => "TIMED_OUT",
             Self::Unsupported { .. } => "UNSUPPORTED_VERSION",

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::epochs::{self, Question};
 use crate::error::ClientError;
+use crate::leaders::{self, PartitionError};
 use crate::offsets::{self, EARLIEST, Isolation, LATEST, Partition};
 use crate::records::Chunk;
 use crate::wait::Trouble;
@@ -119,7 +120,7 @@ impl Fetcher {
         let readings =
             spans.into_iter().filter(|(_, span)| !span.done()).map(|(partition, span)| {
                 let epoch = epochs.get(&partition).copied().unwrap_or(-1);
-                (partition, Reading { span, epoch, leader: None, checked: -1, trouble: None })
+                (partition, Reading::new(span, epoch))
             });
         let reader = Reader {
             client,
@@ -160,9 +161,15 @@ struct Reading {
     /// The epoch of the latest leader whose log is known to go on where the reading is.
     checked: i32,
     trouble: Option<Trouble>,
+    /// Whether the user has been told that the partition waits for a broker.
+    is_outage_reported: bool,
 }
 
 impl Reading {
+    const fn new(span: Span, epoch: i32) -> Self {
+        Self { span, epoch, leader: None, checked: -1, trouble: None, is_outage_reported: false }
+    }
+
     /// Whether it is time to look for a leader.
     fn lacks_leader(&self, now: Instant) -> bool {
         self.leader.is_none() && self.trouble.is_none_or(|trouble| trouble.due() <= now)
@@ -211,8 +218,8 @@ impl Reader {
 
     async fn read(&mut self, sender: &Sender) -> Result<(), ClientError> {
         while !self.readings.is_empty() {
-            self.find_leaders().await?;
-            let mut events = self.check_logs().await?;
+            let mut events = self.find_leaders().await?;
+            events.extend(self.check_logs().await?);
             self.start_polls();
             let due = self.readings.values().filter(|reading| reading.leader.is_none());
             let due = due.filter_map(|reading| reading.trouble).map(|trouble| trouble.due()).min();
@@ -247,7 +254,12 @@ impl Reader {
         trouble.lasts_at(now) <= most
     }
 
-    fn bears_code(&mut self, partition: &Partition, code: ErrorCode) -> Result<(), ClientError> {
+    fn bears_code(
+        &mut self,
+        partition: &Partition,
+        error: &PartitionError,
+    ) -> Result<(), ClientError> {
+        let code = error.code;
         let most = match code {
             ErrorCode::UnknownTopicOrPartition => UNKNOWN_FOR.min(self.client.options().endurance),
             _ => self.client.options().endurance,
@@ -257,7 +269,7 @@ impl Reader {
         if may_pass && self.bears(partition, most) {
             return Ok(());
         }
-        Err(ClientError::refused(format!("{}-{}", partition.0, partition.1), code))
+        Err(error.about(partition))
     }
 
     /// The error, once one of these partitions has had too many.
@@ -274,18 +286,20 @@ impl Reader {
         if borne { Ok(()) } else { Err(error) }
     }
 
-    async fn find_leaders(&mut self) -> Result<(), ClientError> {
+    /// Looks up the leaders that are not known; returns warnings of partitions that wait for a broker.
+    async fn find_leaders(&mut self) -> Result<Vec<Event>, ClientError> {
+        let mut warnings = Vec::new();
         let now = Instant::now();
         let lacking = self.readings.iter().filter(|(_, reading)| reading.lacks_leader(now));
         let lacking: Vec<Partition> = lacking.map(|(partition, _)| partition.clone()).collect();
         if lacking.is_empty() {
-            return Ok(());
+            return Ok(warnings);
         }
         let mut topics: Vec<&str> = lacking.iter().map(|(topic, _)| topic.as_str()).collect();
         topics.dedup();
         let view = match self.client.metadata(Some(&topics)).await {
             Ok(view) => view,
-            Err(error) => return self.bears_error(lacking.iter(), error),
+            Err(error) => return self.bears_error(lacking.iter(), error).map(|()| warnings),
         };
         for partition in &lacking {
             let topic = view.topic(&partition.0);
@@ -303,9 +317,17 @@ impl Reader {
                 None if code.is_none() => ErrorCode::UnknownTopicOrPartition,
                 None => code,
             };
-            self.bears_code(partition, code)?;
+            let error = leaders::explain(&view, partition, code);
+            self.bears_code(partition, &error)?;
+            if error.outage.as_ref().is_some_and(|outage| outage.needs_broker)
+                && let Some(reading) = self.readings.get_mut(partition)
+                && !std::mem::replace(&mut reading.is_outage_reported, true)
+            {
+                let error = error.about(partition);
+                warnings.push(Event::Warning(format!("{error}; it is read when it is back")));
+            }
         }
-        Ok(())
+        Ok(warnings)
     }
 
     /// Asks new leaders whether they have what was read under the ones before.
@@ -330,7 +352,7 @@ impl Reader {
             for partition in asked.keys() {
                 let shared = match ends.remove(partition) {
                     Some(Err(code)) => {
-                        self.bears_code(partition, code)?;
+                        self.bears_code(partition, &code.into())?;
                         continue;
                     }
                     Some(Ok(shared)) => shared,
@@ -418,10 +440,11 @@ impl Reader {
                 events.push(Event::Warning(warning));
                 return Ok(());
             }
-            code => return self.bears_code(partition, code),
+            code => return self.bears_code(partition, &code.into()),
         }
         let Some(reading) = self.readings.get_mut(partition) else { return Ok(()) };
         reading.trouble = None;
+        reading.is_outage_reported = false;
         let records = data.records.unwrap_or_default();
         if records.is_empty() {
             return Ok(());
@@ -470,10 +493,11 @@ impl Reader {
             }
         };
         let question = BTreeMap::from([(partition.clone(), time)]);
-        let answers = offsets::list(&self.client, &question, self.settings.isolation).await?;
+        let answers =
+            offsets::list_explained(&self.client, &question, self.settings.isolation).await?;
         let found = match answers.get(partition) {
             Some(Ok(found)) => found.offset,
-            Some(Err(code)) => return Err(ClientError::refused(name, *code)),
+            Some(Err(error)) => return Err(error.about(partition)),
             None => return Err(ClientError::refused(name, ErrorCode::OffsetOutOfRange)),
         };
         if let Some(reading) = self.readings.get_mut(partition) {
@@ -517,7 +541,7 @@ mod tests {
 
     fn reading(from: i64, epoch: i32, leader: Leader) -> Reading {
         let span = Span { from, until: None };
-        Reading { span, epoch, leader: Some(leader), checked: -1, trouble: None }
+        Reading { leader: Some(leader), ..Reading::new(span, epoch) }
     }
 
     #[test]

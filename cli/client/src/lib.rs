@@ -35,6 +35,7 @@ pub mod leaders;
 pub mod member;
 pub mod metadata;
 pub mod offsets;
+pub mod outage;
 pub mod partitioner;
 pub mod producer;
 pub mod quorum;
@@ -48,19 +49,21 @@ mod turns;
 pub mod wait;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_protocol::error_code::ErrorCode;
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use connection::Connection;
 use directory::Directory;
 use entry::Entry;
 use error::{Attempt, ClientError};
 use metadata::ClusterView;
+use outage::{Outage, Retries};
 pub use throttle::Throttled;
 use wait::Deadline;
 
@@ -144,6 +147,7 @@ pub struct Client {
     pool: Mutex<BTreeMap<(Lane, i32), Shared>>,
     /// The connection for what any broker answers, and whose it is.
     entrance: Mutex<Option<(String, Shared)>>,
+    retries: std::sync::Mutex<Retries>,
 }
 
 impl Client {
@@ -154,6 +158,7 @@ impl Client {
             directory: Directory::default(),
             pool: Mutex::default(),
             entrance: Mutex::default(),
+            retries: std::sync::Mutex::default(),
         });
         client.metadata(Some(&[])).await?;
         Ok(client)
@@ -165,6 +170,16 @@ impl Client {
 
     pub fn deadline(&self) -> Deadline {
         Deadline::after(self.options.patience)
+    }
+
+    /// Whether to ask again for a partition after an attempt that began at `started` has failed.
+    pub(crate) fn may_retry(&self, outage: Option<&Outage>, started: Instant) -> bool {
+        let timeout = self.options.patience.min(self.options.request_patience);
+        self.retries().allow(outage, (started, Instant::now()), timeout)
+    }
+
+    pub(crate) fn retries(&self) -> std::sync::MutexGuard<'_, Retries> {
+        self.retries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What a broker is told about how long it may take: it shall answer before nobody listens.
@@ -462,7 +477,7 @@ impl Client {
                 Err(other) => {
                     let cure = other.cure().map(str::to_owned);
                     let (address, cause) = (address.clone(), other.to_string());
-                    attempts.push(Attempt { address, cause, cure });
+                    attempts.push(Attempt { address, cause, cure, is_login_refused: false });
                 }
             }
             self.directory.note_failure(address);

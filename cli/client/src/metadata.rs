@@ -13,6 +13,9 @@ use ottla_protocol::model::Uuid;
 
 use crate::text;
 
+/// A partition by topic and index.
+pub type Partition = (String, i32);
+
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
     pub cluster_id: Option<String>,
@@ -98,6 +101,10 @@ impl ClusterView {
 
     pub fn topic(&self, name: &str) -> Option<&TopicView> {
         self.topics.iter().find(|topic| topic.name == name)
+    }
+
+    pub fn partition(&self, (topic, index): &Partition) -> Option<&PartitionView> {
+        self.topic(topic)?.partition(*index)
     }
 }
 

@@ -8,7 +8,7 @@
 mod sending;
 mod transaction;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::Client;
 use crate::error::ClientError;
+use crate::metadata::TopicView;
 use crate::offsets::Partition;
 use crate::partitioner::partition_of;
 use sending::{Batch, Leaders, Outcome, Sender};
@@ -130,6 +131,8 @@ struct Topic {
     looked_at: Instant,
     /// The partition that takes records without a key.
     sticky: i32,
+    /// Partitions without a leader, which records without a key avoid.
+    leaderless: BTreeSet<i32>,
     open: BTreeMap<i32, BatchBuilder>,
     /// The idempotent producer's next ones.
     sequences: BTreeMap<i32, i32>,
@@ -145,7 +148,10 @@ impl Topic {
         let partition = match (target, key) {
             (Target::Partition(partition), _) => partition,
             (Target::Any, Some(key)) => partition_of(key, self.partitions),
-            (Target::Any, None) => self.sticky,
+            (Target::Any, None) => (self.sticky..self.partitions)
+                .chain(0..self.sticky)
+                .find(|index| !self.leaderless.contains(index))
+                .unwrap_or(self.sticky),
         };
         if (0..self.partitions).contains(&partition) {
             return Ok(partition);
@@ -218,10 +224,19 @@ impl Producer {
             partitions,
             looked_at: Instant::now(),
             sticky: sticky.unwrap_or(0),
+            leaderless: BTreeSet::new(),
             open: BTreeMap::new(),
             sequences: BTreeMap::new(),
         };
         self.topics.entry(name.to_owned()).or_insert(topic);
+    }
+
+    /// Notes which partitions of an added topic have no leader, so that records without a key go to others.
+    pub fn note_leaders(&mut self, view: &TopicView) {
+        if let Some(topic) = self.topics.get_mut(&view.name) {
+            let leaderless = view.partitions.iter().filter(|partition| partition.leader < 0);
+            topic.leaderless = leaderless.map(|partition| partition.index).collect();
+        }
     }
 
     #[must_use]
@@ -401,6 +416,9 @@ impl Producer {
         });
         self.sending = None;
         self.broken |= ended.is_err();
+        for topic in outcome.leaders.iter().flat_map(|leaders| &leaders.view().topics) {
+            self.note_leaders(topic);
+        }
         self.leaders = outcome.leaders;
         for (topic, partitions) in outcome.partitions {
             self.grow(&topic, partitions);

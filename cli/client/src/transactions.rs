@@ -19,7 +19,7 @@ use ottla_protocol::error_code::ErrorCode;
 
 use crate::coordinators::ask_all;
 use crate::error::ClientError;
-use crate::leaders::{self, Answers};
+use crate::leaders::{self, Answers, PartitionError, Questions, Responses};
 use crate::offsets::Partition;
 use crate::{Client, Coordinated, moving, text};
 
@@ -158,7 +158,7 @@ pub async fn producers(
     partitions: &[Partition],
 ) -> Result<Answers<Vec<ActiveProducer>>, ClientError> {
     let questions = partitions.iter().map(|partition| (partition.clone(), ())).collect();
-    leaders::ask(client, &questions, async |leader, asked: BTreeMap<Partition, ()>| {
+    leaders::ask(client, &questions, |Questions::<()> { leader, of: asked, .. }| async move {
         let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
         for (topic, index) in asked.keys() {
             topics.entry(topic).or_default().push(*index);
@@ -169,7 +169,7 @@ pub async fn producers(
         let request = DescribeProducersRequest::default().with_topics(topics.collect());
         let response =
             client.broker::<DescribeProducersRequest>(leader, |_| request.clone()).await?;
-        let mut answers = Answers::new();
+        let mut answers = Responses::new();
         for topic in response.topics {
             for found in topic.partitions {
                 let partition = (topic.name.0.to_string(), found.partition_index);
@@ -221,9 +221,9 @@ pub async fn abort_on_partition(
     client: &Client,
     partition: &Partition,
     open: &ActiveProducer,
-) -> Result<ErrorCode, ClientError> {
+) -> Result<Result<(), PartitionError>, ClientError> {
     let questions = BTreeMap::from([(partition.clone(), ())]);
-    let answers = leaders::ask(client, &questions, async |leader, _| {
+    let answers = leaders::ask(client, &questions, |Questions { leader, .. }| async move {
         let topic = WritableTxnMarkerTopic::default()
             .with_name(TopicName(text(&partition.0)))
             .with_partition_indexes(vec![partition.1]);
@@ -247,9 +247,5 @@ pub async fn abort_on_partition(
         Ok(answers.collect())
     });
     let answer = answers.await?.remove(partition);
-    Ok(match answer {
-        Some(Ok(())) => ErrorCode::None,
-        Some(Err(code)) => code,
-        None => ErrorCode::UnknownServerError,
-    })
+    Ok(answer.unwrap_or_else(|| Err(ErrorCode::UnknownServerError.into())))
 }

@@ -161,12 +161,13 @@ impl Site {
     pub(super) async fn offsets(&self, time: i64) -> Result<BTreeMap<i32, i64>, Failure> {
         let of = |index: i32| ((self.name().to_owned(), index), time);
         let asked = self.topic.partitions.iter().map(|partition| of(partition.index)).collect();
-        let answers = offsets::list(&self.client, &asked, Isolation::ReadUncommitted).await?;
+        let answers =
+            offsets::list_explained(&self.client, &asked, Isolation::ReadUncommitted).await?;
         answers
             .into_iter()
             .map(|((topic, index), answer)| match answer {
                 Ok(found) => Ok((index, found.offset)),
-                Err(code) => Err(Failure::refused(format!("{topic}-{index}"), code, None)),
+                Err(error) => Err(Failure::partition(&(topic, index), error)),
             })
             .collect()
     }

@@ -17,8 +17,9 @@ use ottla_client::offsets::Partition;
 use ottla_client::wait::Trouble;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
+use super::Plan;
 use super::sink::{Flow, LAST_WORD, Sink, Written};
-use super::{Plan, spans};
+use super::spans::{self, Unavailable};
 use crate::context::warn;
 use crate::failure::Failure;
 use crate::interruption::interruption;
@@ -109,6 +110,7 @@ pub(super) async fn run(
     settings: LoopSettings,
     plan: &Plan,
     sink: &mut Sink,
+    skipped: &mut Unavailable,
 ) -> Result<Flow, Failure> {
     let mut member = Member::new(Arc::clone(client), settings.member.clone());
     // Without a leave, the group would hold the partitions back until the session's end.
@@ -144,7 +146,7 @@ pub(super) async fn run(
         written.begin(BTreeMap::new());
         let worker = Worker { client, settings: &settings, plan, member: &member, written };
         let worked = tokio::select! {
-            worked = worker.work(&assigned, &mut ledger, sink) => worked,
+            worked = worker.work(&assigned, &mut ledger, sink, skipped) => worked,
             _ = &mut interrupted => Ok(Pause::End(Flow::Interrupted)),
         };
         // What was written before a failure is committed all the same.
@@ -177,13 +179,19 @@ impl Worker<'_> {
         assigned: &[Partition],
         ledger: &mut Ledger,
         sink: &mut Sink,
+        skipped: &mut Unavailable,
     ) -> Result<Pause, Failure> {
         let begun = tokio::select! {
-            begun = self.begin(assigned, ledger) => begun?,
+            begun = self.begin(assigned, ledger, skipped) => begun?,
             ended = self.beat() => return ended.map(|()| Pause::Rejoin),
         };
         // A member without partitions waits for a rebalance, unless only what is there is wanted.
-        let waits = assigned.is_empty() && !self.plan.exit_at_end;
+        let awaits_skipped = !self.plan.is_bounded() && !skipped.is_empty();
+        let waits = (assigned.is_empty() && !self.plan.exit_at_end)
+            || (awaits_skipped && begun.0.is_empty());
+        if awaits_skipped {
+            skipped.warn();
+        }
         let reading = async {
             let (spans, epochs) = begun;
             let mut fetcher =
@@ -195,6 +203,9 @@ impl Worker<'_> {
             ended = self.beat() => ended.map(|()| Pause::Rejoin),
             ended = self.commit_now_and_then(ledger) => ended.map(|()| Pause::Rejoin),
             ended = self.watch_partitions() => ended.map(|()| Pause::Rejoin),
+            ended = skipped.returned(self.client, self.plan), if awaits_skipped => {
+                ended.map(|_| Pause::Rejoin)
+            }
         }
     }
 
@@ -203,6 +214,7 @@ impl Worker<'_> {
         &self,
         assigned: &[Partition],
         ledger: &mut Ledger,
+        skipped: &mut Unavailable,
     ) -> Result<(BTreeMap<Partition, Span>, BTreeMap<Partition, i32>), Failure> {
         let committed = match assigned {
             [] => BTreeMap::new(),
@@ -213,9 +225,10 @@ impl Worker<'_> {
         let unknown =
             |partition: &&Partition| self.plan.is_bounded() || !known.contains_key(*partition);
         let asked: Vec<Partition> = assigned.iter().filter(unknown).cloned().collect();
-        let mut spans = spans(self.client, self.plan, &asked).await?;
+        let (mut spans, unavailable) = spans::resolve(self.client, self.plan, &asked).await?;
+        *skipped = unavailable;
         let mut places = BTreeMap::new();
-        for partition in assigned {
+        for partition in assigned.iter().filter(|partition| !skipped.contains(partition)) {
             let span = spans.entry(partition.clone()).or_insert(Span { from: 0, until: None });
             let place = known.get(partition).copied().unwrap_or_else(|| Place::at(span.from));
             span.from = place.offset;

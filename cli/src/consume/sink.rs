@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::ConsumeArgs;
 use crate::context::{Context, warn};
+use crate::escape;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Column, Format, Kind};
@@ -55,8 +56,8 @@ pub(super) enum Flow {
 #[derive(Debug)]
 enum Form {
     Text(RecordFormat),
-    JsonLines,
-    Tsv,
+    JsonLines { is_terminal: bool },
+    Tsv { is_terminal: bool },
 }
 
 /// Records that wait until all partitions are read (`--last`).
@@ -227,13 +228,16 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn open(context: &Context, args: &ConsumeArgs) -> Result<Self, Failure> {
+        let is_terminal = io::stdout().is_terminal();
+        let text = |format: &str| {
+            let format = RecordFormat::parse(format).map_err(Failure::usage)?;
+            Ok::<_, Failure>(Form::Text(format.for_output(is_terminal)))
+        };
         let form = match (&args.record_format, context.format) {
-            (Some(format), _) => Form::Text(RecordFormat::parse(format).map_err(Failure::usage)?),
-            (None, Format::Table | Format::Wide) => {
-                Form::Text(RecordFormat::parse("%v\\n").map_err(Failure::usage)?)
-            }
-            (None, Format::Json) => Form::JsonLines,
-            (None, Format::Tsv) => Form::Tsv,
+            (Some(format), _) => text(format)?,
+            (None, Format::Table | Format::Wide) => text("%v\\n")?,
+            (None, Format::Json) => Form::JsonLines { is_terminal },
+            (None, Format::Tsv) => Form::Tsv { is_terminal },
             (None, Format::Yaml) => {
                 return Err(Failure::usage("consume writes text, json or tsv, not yaml"));
             }
@@ -405,32 +409,27 @@ fn unwritable(error: &io::Error) -> Failure {
 fn render(form: &Form, record: &RecordView<'_>, out: &mut impl Write) -> io::Result<()> {
     match form {
         Form::Text(format) => format.write(record, out),
-        Form::JsonLines => writeln!(out, "{}", json::line(record)),
-        Form::Tsv => {
+        Form::JsonLines { is_terminal: false } => writeln!(out, "{}", json::line(record)),
+        Form::JsonLines { is_terminal: true } => {
+            writeln!(out, "{}", escape::json(&json::line(record)))
+        }
+        Form::Tsv { is_terminal } => {
             write!(
                 out,
                 "{}\t{}\t{}\t{}\t",
                 record.topic, record.partition, record.offset, record.timestamp
             )?;
-            cell(record.key, out)?;
+            cell(record.key, *is_terminal, out)?;
             out.write_all(b"\t")?;
-            cell(record.value, out)?;
+            cell(record.value, *is_terminal, out)?;
             out.write_all(b"\n")
         }
     }
 }
 
-fn cell(value: Option<&[u8]>, out: &mut impl Write) -> io::Result<()> {
-    let Some(value) = value.filter(|value| !value.is_empty()) else { return out.write_all(b"-") };
-    for byte in value {
-        match byte {
-            b'\t' => out.write_all(b"\\t")?,
-            b'\n' => out.write_all(b"\\n")?,
-            b'\r' => out.write_all(b"\\r")?,
-            b'\\' => out.write_all(b"\\\\")?,
-            byte if byte.is_ascii_control() => write!(out, "\\x{byte:02x}")?,
-            byte => out.write_all(&[*byte])?,
-        }
+fn cell(value: Option<&[u8]>, is_terminal: bool, out: &mut impl Write) -> io::Result<()> {
+    match value.filter(|value| !value.is_empty()) {
+        Some(value) => escape::tsv_cell(value, is_terminal, out),
+        None => out.write_all(b"-"),
     }
-    Ok(())
 }

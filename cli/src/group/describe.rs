@@ -120,6 +120,9 @@ struct PartitionItem {
     client_id: Option<String>,
     host: Option<String>,
     metadata: Option<String>,
+    /// Why the end offset is missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unavailable: Option<String>,
 }
 
 #[derive(Serialize, Debug)]
@@ -134,13 +137,18 @@ struct MemberItem {
 pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let (mut items, mut failures) = (Vec::new(), Vec::new());
+    let mut notes = Vec::new();
     for group in &args.groups {
         match with_offsets(&client, group).await {
-            Ok(offsets) => items.push(item(&offsets)),
+            Ok(offsets) => {
+                notes.extend(offsets.gaps().iter().map(Failure::warning));
+                items.push(item(&offsets));
+            }
             Err(failure) => failures.push(failure),
         }
     }
     let mut report = Report::table("group describe", SUMMARY, rows::all(&items));
+    report.notes = notes;
     for item in &items {
         let title = |part: &str| format!("{part} of {}", item.group);
         report = report
@@ -188,6 +196,7 @@ fn item(offsets: &GroupOffsets) -> Item {
                 client_id: owner.map(|member| member.client_id.clone()),
                 host: owner.map(|member| member.host.clone()),
                 metadata: committed.map(|committed| committed.metadata.clone()),
+                unavailable: offsets.unavailable.get(&partition).map(ToString::to_string),
                 topic: partition.0,
                 partition: partition.1,
             }
@@ -201,7 +210,6 @@ fn item(offsets: &GroupOffsets) -> Item {
         deliveries: of.deliveries,
         dead_letters: of.dead_letters,
     });
-    let lags: Vec<i64> = partitions.iter().filter_map(|partition| partition.lag).collect();
     Item {
         group: view.id.clone(),
         state: view.state.clone(),
@@ -209,7 +217,7 @@ fn item(offsets: &GroupOffsets) -> Item {
         assignor: view.assignor.clone(),
         coordinator: view.coordinator,
         member_count: view.members.len(),
-        lag: (!lags.is_empty()).then(|| lags.iter().sum()),
+        lag: offsets.total_lag(),
         members: view
             .members
             .iter()

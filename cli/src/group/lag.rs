@@ -17,9 +17,10 @@ use serde::Serialize;
 
 use super::{GroupOffsets, with_offsets};
 use crate::context::Context;
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Column, Kind, Report};
-use crate::{rows, units};
+use crate::{coordinators, rows, units};
 
 const TOTALS: &[Column] = &[
     Column::text("GROUP", "group"),
@@ -64,10 +65,10 @@ struct Item {
     topic: Option<String>,
     partition: Option<i32>,
     member: Option<String>,
-    /// Sum of the partitions.
-    lag: i64,
+    /// Sum of the partitions; `None` where one of them is unavailable, as are the next two.
+    lag: Option<i64>,
     /// The partition furthest behind.
-    max_lag: i64,
+    max_lag: Option<i64>,
     /// Age of the oldest record that is not committed.
     behind_ms: Option<i64>,
 }
@@ -89,7 +90,9 @@ pub(super) const fn columns(args: &LagArgs) -> &'static [Column] {
 pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Failure> {
     let limit = args.max.as_deref().map(limit).transpose()?;
     let client = context.client().await?;
+    let mut gaps = Vec::new();
     let names = if args.groups.is_empty() {
+        gaps.extend(coordinators::GROUPS.gap(&client).await?);
         let known = groups::list(&client).await?.into_iter();
         let consumers = known.filter(|g| {
             matches!(g.kind.as_str(), "" | "classic" | "consumer" | "share" | "streams")
@@ -105,6 +108,7 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
             Ok(offsets) => {
                 let ages = ages(&client, &offsets).await?;
                 items.extend(sums(&offsets, &ages, args.by));
+                gaps.extend(offsets.gaps());
             }
             Err(failure) => failures.push(failure),
         }
@@ -115,6 +119,12 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
         .is_some_and(|limit| !silent.is_empty() || items.iter().any(|item| exceeds(item, limit)));
     let note = |name| format!("{name}: nothing is committed yet, so its lag is not known");
     report.notes.extend(silent.into_iter().map(note));
+    // An unknown lag is not within a limit either.
+    let exit = if limit.is_some() { Exit::ConditionNotMet } else { Exit::ItemFailed };
+    failures.extend(gaps.into_iter().map(|gap| Failure { exit, ..gap }));
+    if args.by != By::Partition && items.iter().any(|item| item.lag.is_none()) {
+        report.notes.push("--by partition shows the lag of the other partitions".to_owned());
+    }
     Ok(report.with_errors(failures))
 }
 
@@ -129,7 +139,7 @@ fn limit(text: &str) -> Result<Limit, Failure> {
 
 fn exceeds(item: &Item, limit: Limit) -> bool {
     match limit {
-        Limit::Records(records) => item.lag > records,
+        Limit::Records(records) => item.lag.is_some_and(|lag| lag > records),
         Limit::Span(span) => {
             let behind = item.behind_ms.map_or(0, i64::unsigned_abs);
             u128::from(behind) > span.as_millis()
@@ -180,10 +190,13 @@ fn sums(offsets: &GroupOffsets, ages: &BTreeMap<Partition, i64>, by: By) -> Vec<
     let group = &offsets.view.id;
     let mut items: Vec<Item> = Vec::new();
     for partition in offsets.partitions() {
-        let Some(lag) = offsets.lag(&partition) else { continue };
+        let lag = offsets.lag(&partition);
+        if lag.is_none() && offsets.gap(&partition).is_none() {
+            continue;
+        }
         let members = &offsets.view.members;
         let owner = members.iter().find(|member| member.partitions.contains(&partition));
-        let behind_ms = ages.get(&partition).copied().or_else(|| (lag == 0).then_some(0));
+        let behind_ms = ages.get(&partition).copied().or_else(|| (lag == Some(0)).then_some(0));
         let item = Item {
             group: group.clone(),
             topic: matches!(by, By::Topic | By::Partition).then(|| partition.0.clone()),
@@ -203,9 +216,9 @@ fn sums(offsets: &GroupOffsets, ages: &BTreeMap<Partition, i64>, by: By) -> Vec<
         });
         match same {
             Some(known) => {
-                known.lag += item.lag;
-                known.max_lag = known.max_lag.max(item.max_lag);
-                known.behind_ms = known.behind_ms.max(item.behind_ms);
+                known.lag = known.lag.zip(item.lag).map(|(sum, lag)| sum + lag);
+                known.max_lag = known.lag.and(known.max_lag.max(item.max_lag));
+                known.behind_ms = known.lag.and(known.behind_ms.max(item.behind_ms));
             }
             None => items.push(item),
         }
@@ -233,6 +246,7 @@ mod tests {
                 (partition(1), committed(10)),
             ]),
             ends: BTreeMap::from([(partition(0), 15), (partition(1), 12), (partition(2), 3)]),
+            unavailable: BTreeMap::new(),
             left: BTreeMap::new(),
             work: BTreeMap::new(),
         }
@@ -242,7 +256,10 @@ mod tests {
     fn sums_and_maxima() {
         let ages = BTreeMap::from([(("t".to_owned(), 0), 700), (("t".to_owned(), 1), 900)]);
         let group = sums(&offsets(), &ages, By::Group);
-        assert_eq!((group[0].lag, group[0].max_lag, group[0].behind_ms), (12, 10, Some(900)));
+        assert_eq!(
+            (group[0].lag, group[0].max_lag, group[0].behind_ms),
+            (Some(12), Some(10), Some(900))
+        );
         let partitions = sums(&offsets(), &ages, By::Partition);
         assert_eq!(partitions.len(), 2, "what was never committed has no lag");
         assert_eq!(partitions[0].member.as_deref(), Some("m"));

@@ -6,12 +6,12 @@ use clap::{Args, ValueEnum};
 use ottla_client::groups;
 use serde::Serialize;
 
-use super::with_offsets;
+use super::{GroupOffsets, with_offsets};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::glob::Glob;
 use crate::output::{Column, Report};
-use crate::rows;
+use crate::{coordinators, rows};
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("GROUP", "group"),
@@ -49,8 +49,10 @@ struct Item {
     #[serde(rename = "type")]
     kind: String,
     members: Option<usize>,
-    /// Sum over partitions; `None` when nothing was committed.
+    /// Sum over partitions; `None` when nothing was committed or a partition is unavailable.
     lag: Option<i64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unavailable_partitions: Vec<String>,
     protocol: String,
     coordinator: i32,
 }
@@ -65,6 +67,8 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
         named && (states.is_empty() || states.iter().any(|s| s.eq_ignore_ascii_case(&group.state)))
     });
     let (mut items, mut failures) = (Vec::new(), Vec::new());
+    let unlisted = coordinators::GROUPS.gap(&client).await?;
+    let mut notes: Vec<String> = unlisted.iter().map(Failure::warning).collect();
     for group in listed {
         // Other kinds have neither members nor offsets in this sense.
         let has_both =
@@ -80,17 +84,16 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
         } else {
             None
         };
-        let lag = details.as_ref().and_then(|details| {
-            let lags: Vec<i64> =
-                details.partitions().iter().filter_map(|p| details.lag(p)).collect();
-            (!lags.is_empty()).then(|| lags.iter().sum())
-        });
+        let lag = details.as_ref().and_then(GroupOffsets::total_lag);
+        let gaps = details.as_ref().map(GroupOffsets::gaps).unwrap_or_default();
+        notes.extend(gaps.iter().map(Failure::warning));
         items.push(Item {
             group: group.id,
             state: group.state,
             kind: group.kind,
             members: details.map(|details| details.view.members.len()),
             lag,
+            unavailable_partitions: gaps.into_iter().map(|gap| gap.target).collect(),
             protocol: group.protocol_type,
             coordinator: group.coordinator,
         });
@@ -98,5 +101,6 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
     if args.sort == Sort::Lag {
         items.sort_by_key(|item| std::cmp::Reverse(item.lag));
     }
-    Ok(Report::table("group list", COLUMNS, rows::all(&items)).with_errors(failures))
+    let report = Report { notes, ..Report::table("group list", COLUMNS, rows::all(&items)) };
+    Ok(report.with_errors(failures))
 }

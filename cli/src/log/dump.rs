@@ -12,8 +12,9 @@ use ottla_offline::{Severity, partition_of};
 use super::items::{item_json, line};
 use super::{Lines, PathArgs, failure, place, streamed, watch};
 use crate::context::Context;
+use crate::escape;
 use crate::failure::Failure;
-use crate::output::{Format, Report};
+use crate::output::{Format, Report, visible};
 use crate::progress::Progress;
 
 #[derive(Args, Debug)]
@@ -55,9 +56,12 @@ pub(super) fn run(context: &Context, args: &DumpArgs) -> Result<Report, Failure>
                 topic = partition.as_ref().map(|partition| partition.topic.to_string());
             }
             let value = item_json(&item, topic.as_deref(), &decoder);
-            lines.write(|out| {
-                if json { writeln!(out, "{value}") } else { writeln!(out, "{}", line(&value)) }
-            })
+            let text = if json {
+                escape::json(&value.to_string()).into_owned()
+            } else {
+                visible(&line(&value))
+            };
+            lines.write(|out| writeln!(out, "{text}"))
         };
         let walked = dump(&*fs, &path, depth, &mut sink, &mut watch(&mut progress));
         if lines.broken.is_some() {

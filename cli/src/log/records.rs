@@ -3,7 +3,7 @@
 //! Owns: the query and the streams of records. Never: reads files itself. Invariant: what `export`
 //! writes, `produce --format json` reads.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::ops::ControlFlow;
 
 use clap::Args;
@@ -18,6 +18,7 @@ use serde_json::Value;
 use super::items::decoded_json;
 use super::{Lines, PathArgs, failure, place, streamed, watch};
 use crate::context::{Context, warn};
+use crate::escape;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Format, Report};
@@ -85,7 +86,18 @@ impl Choice<'_> {
 /// How records are written.
 enum Form {
     Text(RecordFormat),
-    Json,
+    Json { is_terminal: bool },
+}
+
+impl Form {
+    fn text(format: &str) -> Result<Self, Failure> {
+        let format = RecordFormat::parse(format).map_err(Failure::usage)?;
+        Ok(Self::Text(format.for_output(io::stdout().is_terminal())))
+    }
+
+    fn json() -> Self {
+        Self::Json { is_terminal: io::stdout().is_terminal() }
+    }
 }
 
 pub(super) fn find(context: &Context, args: &FindArgs) -> Result<Report, Failure> {
@@ -93,13 +105,10 @@ pub(super) fn find(context: &Context, args: &FindArgs) -> Result<Report, Failure
     query.key = args.key.as_ref().map(|key| key.clone().into_bytes());
     query.producer = args.producer.map(ProducerId);
     let form = match (&args.record_format, context.format) {
-        (Some(format), _) => Form::Text(RecordFormat::parse(format).map_err(Failure::usage)?),
-        (None, Format::Json) => Form::Json,
+        (Some(format), _) => Form::text(format)?,
+        (None, Format::Json) => Form::json(),
         (None, Format::Yaml | Format::Tsv) => return Err(only_lines("find")),
-        (None, _) => {
-            let format = RecordFormat::parse("%t-%p %o %d{iso} %k %v\\n");
-            Form::Text(format.map_err(Failure::usage)?)
-        }
+        (None, _) => Form::text("%t-%p %o %d{iso} %k %v\\n")?,
     };
     let choice = Choice { internal: true, ..Choice::default() };
     stream("log find", &args.path, &query, &form, (args.num, choice))
@@ -112,7 +121,7 @@ pub(super) fn export(context: &Context, args: &ExportArgs) -> Result<Report, Fai
     let (isolation, topic) = (args.isolation, args.topic.as_deref());
     let choice = Choice { isolation, topic, internal: false };
     let query = query(args.offset.as_deref())?;
-    stream("log export", &args.path, &query, &Form::Json, (None, choice))
+    stream("log export", &args.path, &query, &Form::json(), (None, choice))
 }
 
 fn only_lines(verb: &str) -> Failure {
@@ -197,9 +206,14 @@ fn write(
 ) -> io::Result<()> {
     match form {
         Form::Text(format) => format.write(view, &mut out),
-        Form::Json => {
+        Form::Json { is_terminal } => {
             let more = [("decoded", decoded()), ("transaction", transaction.map(Value::from))];
-            writeln!(out, "{}", json::line_with(view, more))
+            let line = json::line_with(view, more);
+            if *is_terminal {
+                writeln!(out, "{}", escape::json(&line))
+            } else {
+                writeln!(out, "{line}")
+            }
         }
     }
 }

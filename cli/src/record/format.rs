@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use ottla_client::records::RecordView;
 
 use super::{base64, json};
-use crate::units;
+use crate::{escape, units};
 
 /// The tokens, for help and error texts; `; ` parts what help has on lines of their own.
 const TOKENS: &str = "%t topic, %p partition, %o offset, %d time, %k key, %v value, %h headers; \
@@ -25,9 +25,12 @@ pub(crate) fn help() -> String {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Encoding {
     Plain,
+    /// Plain, with control characters escaped.
+    Terminal,
     Hex,
     Base64,
     Json,
+    TerminalJson,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -38,7 +41,8 @@ enum Piece {
     Offset,
     Key(Encoding),
     Value(Encoding),
-    Headers(Encoding),
+    /// How the names and how the values are written.
+    Headers(Encoding, Encoding),
     EachHeader(RecordFormat),
     EpochMillis,
     IsoTime,
@@ -78,6 +82,28 @@ impl RecordFormat {
         Ok(Self(pieces))
     }
 
+    /// The same with the control characters of keys, values and headers escaped where the output is a
+    /// terminal. Those in the format itself stay.
+    #[must_use]
+    pub(crate) fn for_output(self, is_terminal: bool) -> Self {
+        if !is_terminal {
+            return self;
+        }
+        let safe = |encoding| match encoding {
+            Encoding::Plain => Encoding::Terminal,
+            Encoding::Json => Encoding::TerminalJson,
+            other => other,
+        };
+        let pieces = self.0.into_iter().map(|piece| match piece {
+            Piece::Key(encoding) => Piece::Key(safe(encoding)),
+            Piece::Value(encoding) => Piece::Value(safe(encoding)),
+            Piece::Headers(names, values) => Piece::Headers(safe(names), safe(values)),
+            Piece::EachHeader(format) => Piece::EachHeader(format.for_output(true)),
+            other => other,
+        });
+        Self(pieces.collect())
+    }
+
     pub(crate) fn write(&self, record: &RecordView<'_>, out: &mut impl Write) -> io::Result<()> {
         for piece in &self.0 {
             match piece {
@@ -87,7 +113,7 @@ impl RecordFormat {
                 Piece::Offset => write!(out, "{}", record.offset)?,
                 Piece::Key(encoding) => bytes(record.key, *encoding, out)?,
                 Piece::Value(encoding) => bytes(record.value, *encoding, out)?,
-                Piece::Headers(encoding) => headers(record, *encoding, out)?,
+                Piece::Headers(names, values) => headers(record, *names, *values, out)?,
                 Piece::EachHeader(format) => {
                     for (name, value) in &record.headers {
                         let (key, headers) = (Some(*name), Vec::new());
@@ -136,7 +162,7 @@ fn token(rest: &mut &str) -> Result<Piece, String> {
         'v' => Piece::Value(encoding()?),
         'h' => match modifier {
             Some(format) if format.contains('%') => Piece::EachHeader(RecordFormat::parse(format)?),
-            _ => Piece::Headers(encoding()?),
+            _ => Piece::Headers(Encoding::Plain, encoding()?),
         },
         'd' => match modifier {
             None => Piece::EpochMillis,
@@ -184,22 +210,34 @@ fn escape(rest: &mut &str, literal: &mut Vec<u8>) -> Result<(), String> {
 fn bytes(value: Option<&[u8]>, encoding: Encoding, out: &mut impl Write) -> io::Result<()> {
     match (encoding, value) {
         (Encoding::Json, value) => write!(out, "{}", json::bytes(value)),
+        (Encoding::TerminalJson, value) => {
+            out.write_all(escape::json(&json::bytes(value).to_string()).as_bytes())
+        }
         (_, None) => Ok(()),
+        (Encoding::Terminal, Some(value)) => escape::for_terminal(value, out),
         (Encoding::Plain, Some(value)) => out.write_all(value),
         (Encoding::Hex, Some(value)) => out.write_all(base64::hex(value).as_bytes()),
         (Encoding::Base64, Some(value)) => out.write_all(base64::encode(value).as_bytes()),
     }
 }
 
-fn headers(record: &RecordView<'_>, encoding: Encoding, out: &mut impl Write) -> io::Result<()> {
+fn headers(
+    record: &RecordView<'_>,
+    names: Encoding,
+    encoding: Encoding,
+    out: &mut impl Write,
+) -> io::Result<()> {
     if encoding == Encoding::Json {
         return write!(out, "{}", json::headers(record));
+    }
+    if encoding == Encoding::TerminalJson {
+        return out.write_all(escape::json(&json::headers(record).to_string()).as_bytes());
     }
     for (index, (key, value)) in record.headers.iter().enumerate() {
         if index > 0 {
             out.write_all(b",")?;
         }
-        out.write_all(key)?;
+        bytes(Some(key), names, out)?;
         out.write_all(b"=")?;
         bytes(*value, encoding, out)?;
     }

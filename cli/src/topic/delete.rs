@@ -109,8 +109,8 @@ async fn plan(client: &Arc<Client>, selection: &Selection) -> Result<Vec<Item>, 
             name: topic.name.clone(),
             partitions: topic.partitions.len(),
             records: records.sum(),
-            size: sizes.as_ref().map(|sizes| {
-                topic.partitions.iter().filter_map(|p| sizes.get(&key(p.index))).sum()
+            size: sizes.as_ref().and_then(|sizes| {
+                topic.partitions.iter().map(|p| sizes.get(&key(p.index)).copied()).sum()
             }),
             state: "would be deleted",
         }

@@ -10,7 +10,7 @@ use ottla_client::Client;
 use ottla_client::admin::{self, PartitionTier};
 use ottla_client::configs::{self, Resource};
 use ottla_client::metadata::TopicView;
-use ottla_client::offsets::{self, Answers, EARLIEST, Isolation, LATEST, Partition};
+use ottla_client::offsets::{self, EARLIEST, ExplainedAnswers, Isolation, LATEST, Partition};
 use ottla_protocol::model::kafka_uuid_text;
 use serde::Serialize;
 
@@ -101,6 +101,9 @@ struct PartitionItem {
     start: Option<i64>,
     end: Option<i64>,
     size: Option<i64>,
+    /// Why the offsets are missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unavailable: Option<String>,
     /// What is in the object store, where the topic has a second tier.
     #[serde(skip_serializing_if = "Option::is_none")]
     tier: Option<TierItem>,
@@ -127,8 +130,8 @@ struct ConfigItem {
 
 /// What is known about partitions beyond the metadata.
 struct Facts {
-    starts: Answers,
-    ends: Answers,
+    starts: ExplainedAnswers,
+    ends: ExplainedAnswers,
     sizes: Option<BTreeMap<Partition, i64>>,
     tiers: BTreeMap<Partition, PartitionTier>,
 }
@@ -146,8 +149,9 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
     };
     let sizes = admin::replica_sizes(&client, &selection.view).await;
     let facts = Facts {
-        starts: offsets::list(&client, &ask(EARLIEST), Isolation::ReadUncommitted).await?,
-        ends: offsets::list(&client, &ask(LATEST), Isolation::ReadUncommitted).await?,
+        starts: offsets::list_explained(&client, &ask(EARLIEST), Isolation::ReadUncommitted)
+            .await?,
+        ends: offsets::list_explained(&client, &ask(LATEST), Isolation::ReadUncommitted).await?,
         tiers: sizes.tiers().clone(),
         sizes: sizes.complete().ok().map(|sizes| sizes.of_partitions(&selection.view)),
     };
@@ -175,7 +179,7 @@ async fn set_configs(client: &Client, topic: &str) -> Result<Vec<ConfigItem>, Fa
 }
 
 fn item(topic: &TopicView, facts: &Facts, configs: Vec<ConfigItem>) -> Item {
-    let offset = |answers: &Answers, index: i32| {
+    let offset = |answers: &ExplainedAnswers, index: i32| {
         answers
             .get(&(topic.name.clone(), index))
             .and_then(|answer| answer.as_ref().ok())
@@ -193,9 +197,14 @@ fn item(topic: &TopicView, facts: &Facts, configs: Vec<ConfigItem>) -> Item {
             offline: partition.offline.clone(),
             start: offset(&facts.starts, partition.index),
             end: offset(&facts.ends, partition.index),
-            size: facts.sizes.as_ref().map(|sizes| {
-                sizes.get(&(topic.name.clone(), partition.index)).copied().unwrap_or(0)
-            }),
+            size: facts
+                .sizes
+                .as_ref()
+                .and_then(|sizes| sizes.get(&(topic.name.clone(), partition.index)).copied()),
+            unavailable: facts
+                .ends
+                .get(&(topic.name.clone(), partition.index))
+                .and_then(|end| end.as_ref().err().map(ToString::to_string)),
             tier: facts.tiers.get(&(topic.name.clone(), partition.index)).map(|tier| TierItem {
                 copied: tier.copied,
                 segments: tier.segments,
@@ -226,6 +235,9 @@ fn report(items: &[Item], sections: &[Section]) -> Report {
         report = Report::table(report.command, SUMMARY, report.items);
     }
     for item in items {
+        report.notes.extend(item.partitions.iter().filter_map(|of| {
+            Some(format!("warning: {}-{}: {}", item.name, of.partition, of.unavailable.as_ref()?))
+        }));
         // One topic needs no title to tell its tables apart.
         let title = |part: &str| format!("{} of {}", part, item.name);
         if wants(Section::Partitions) {

@@ -54,7 +54,7 @@ struct Item {
     id: String,
     partitions: usize,
     replicas: usize,
-    /// Bytes of the leaders' logs; `None` when no broker tells.
+    /// Bytes of the leaders' logs; `None` unless it is known for every partition.
     size: Option<i64>,
     under_replicated: usize,
     offline: usize,
@@ -71,9 +71,9 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
         .iter()
         .filter(|topic| args.internal || !topic.internal || args.names.contains(&topic.name))
         .map(|topic| {
-            let size = sizes.as_ref().map(|sizes| {
-                let of_topic = sizes.iter().filter(|((name, _), _)| *name == topic.name);
-                of_topic.map(|(_, size)| size).sum()
+            let size = sizes.as_ref().and_then(|sizes| {
+                let size = |index: i32| sizes.get(&(topic.name.clone(), index)).copied();
+                topic.partitions.iter().map(|partition| size(partition.index)).sum()
             });
             item(topic, size)
         })

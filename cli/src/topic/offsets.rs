@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use ottla_client::offsets::{self, Answers, EARLIEST, Isolation, LATEST, MAX_TIMESTAMP, Partition};
+use ottla_client::offsets::{
+    self, EARLIEST, ExplainedAnswers, Isolation, LATEST, MAX_TIMESTAMP, Partition,
+};
 use serde::Serialize;
 
 use crate::context::Context;
@@ -73,7 +75,7 @@ pub(super) async fn run(context: &Context, args: &OffsetsArgs) -> Result<Report,
     let ask = async |time: i64, isolation: Isolation| {
         let questions: BTreeMap<Partition, i64> =
             partitions.iter().map(|partition| (partition.clone(), time)).collect();
-        offsets::list(&client, &questions, isolation).await
+        offsets::list_explained(&client, &questions, isolation).await
     };
     let plain = Isolation::ReadUncommitted;
     let starts = ask(EARLIEST, plain).await?;
@@ -86,11 +88,11 @@ pub(super) async fn run(context: &Context, args: &OffsetsArgs) -> Result<Report,
     };
     let mut items = Vec::new();
     for partition in &partitions {
-        if let Some(Err(code)) = ends.get(partition) {
-            failures.push(Failure::partition(partition, *code));
+        if let Some(Err(error)) = ends.get(partition) {
+            failures.push(Failure::partition(partition, error.clone()));
             continue;
         }
-        let found = |answers: &Answers| {
+        let found = |answers: &ExplainedAnswers| {
             answers.get(partition).and_then(|answer| answer.as_ref().ok().copied())
         };
         let (start, end) = (found(&starts).map(|o| o.offset), found(&ends).map(|o| o.offset));

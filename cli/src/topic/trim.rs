@@ -83,7 +83,7 @@ pub(super) async fn run(context: &Context, args: &TrimArgs) -> Result<Report, Fa
         let partition = (item.topic.clone(), item.partition);
         match answers.get(&partition) {
             Some(Ok(low)) => done.push(Item { new_start: *low, ..item.clone() }),
-            Some(Err(code)) => failures.push(Failure::partition(&partition, *code)),
+            Some(Err(error)) => failures.push(Failure::partition(&partition, error.clone())),
             None => done.push(item.clone()),
         }
     }

@@ -153,10 +153,8 @@ async fn by_marker(
         Consent::Withheld(answer) => return Ok(*answer),
         Consent::Given => {}
     }
-    let code = transactions::abort_on_partition(client, &partition, &state).await?;
-    if !code.is_none() {
-        return Err(Failure::partition(&partition, code));
-    }
+    let aborted = transactions::abort_on_partition(client, &partition, &state).await?;
+    aborted.map_err(|error| Failure::partition(&partition, error))?;
     Ok(report(&[Item { state: "aborted", ..item }]))
 }
 

@@ -74,6 +74,10 @@ pub(super) async fn run(context: &Context, args: &HangingArgs) -> Result<Report,
     }
     let mut owners = BTreeMap::new();
     if !late.is_empty() {
+        // An offline coordinator may still have these transactions in hand.
+        if let Some(gap) = crate::coordinators::TRANSACTIONS.gap(&client).await? {
+            return Err(gap);
+        }
         for listed in transactions::list(&client, &[]).await? {
             if !late.iter().any(|(_, state)| state.producer == listed.producer) {
                 continue;

@@ -84,5 +84,8 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
         let least = i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
         items.retain(|item| item.open_for_ms.is_some_and(|open| open > least));
     }
-    Ok(Report::table("txn list", COLUMNS, rows::all(&items)).with_errors(failures))
+    let mut report = Report::table("txn list", COLUMNS, rows::all(&items));
+    let gap = crate::coordinators::TRANSACTIONS.gap(&client).await?;
+    report.notes.extend(gap.as_ref().map(Failure::warning));
+    Ok(report.with_errors(failures))
 }

@@ -84,6 +84,40 @@ fn a_silent_voter_is_a_finding_also_where_it_holds_nothing() {
     assert_eq!(unwell.out, "error\tnode 3\tvotes on the metadata, and is silent\n");
 }
 
+/// Three brokers; `t` has one record in each of its partitions 0 to 2, of which broker 3 alone holds the last.
+fn with_unreplicated_topic() -> TestCluster {
+    let cluster = three().config("offsets.topic.num.partitions", "1").start_blocking().unwrap();
+    done(&cluster, "topic create t --assignment 1:2:3");
+    for partition in 0..3 {
+        cluster.produce("t", partition, &[(b"k", format!("t-{partition}").as_bytes())]).unwrap();
+    }
+    done(&cluster, "group seek g --topic t --to start --yes");
+    cluster
+}
+
+#[test]
+fn an_offline_partition_is_named_and_the_rest_is_shown() {
+    const CAUSE: &str = "no leader: broker 3 is down";
+    let mut cluster = with_unreplicated_topic();
+    let health = done(&cluster, "cluster health").out;
+    assert!(health.contains("`ottla partition move t --to 1,2,3 --wait`"), "{health}");
+    assert!(health.ends_with("\nhealthy\n"), "{health}");
+    cluster.kill(3);
+    until(&cluster, "cluster health", |said| said.out.contains("partitions 2; broker 3 is down"));
+    for (line, code, shown) in [
+        ("group lag g --by partition --format tsv", 1, "g\tt\t1\t-\t1\t1\t"),
+        ("group lag --max 9 --format tsv", 3, "g\t-\t-\t-\n"),
+        ("group list --format tsv", 0, "\t0\t-\t"),
+        ("topic describe t --format tsv", 0, "t\t3\t1\t-\t-\t"),
+        ("topic offsets t --format tsv", 1, "t\t1\t0\t1\t"),
+        ("consume t -e", 1, "t-1\n"),
+    ] {
+        let said = until(&cluster, line, |said| said.out.contains(shown));
+        assert!(said.err.contains("t-2: ") && said.err.contains(CAUSE), "{line}: {}", said.err);
+        assert_eq!(said.code, code, "{line}: {}", said.err);
+    }
+}
+
 #[test]
 fn a_broker_that_is_stopped_can_be_removed() {
     let mut cluster = three().start_blocking().unwrap();

@@ -109,6 +109,22 @@ fn typed_records_are_not_written_over() {
 }
 
 #[test]
+fn records_cannot_control_the_terminal_and_stay_exact_in_a_pipe() {
+    const VALUE: &str = "\x1b]0;title\x07\u{9b}2J";
+    let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
+    cluster.produce("t", 0, &[(b"k", VALUE.as_bytes())]).unwrap();
+    for options in ["", " --format json", " --format tsv", " -f %v{json}"] {
+        let (seen, code) =
+            Session::start(&format!("consume t -e{options}"), cluster.bootstrap()).end();
+        assert!(seen.contains("title") && !seen.contains(['\x1b', '\x07', '\u{9b}']), "{seen:?}");
+        assert_eq!(code, Some(0));
+    }
+    let mut piped = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    piped.args(["consume", "t", "-e", "-b", cluster.bootstrap()]).env_clear();
+    assert_eq!(piped.output().unwrap().stdout, format!("{VALUE}\n").as_bytes());
+}
+
+#[test]
 fn a_question_can_be_left_alone() {
     let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
     let mut session = Session::start("topic delete t", cluster.bootstrap());

@@ -222,6 +222,66 @@ fn a_leader_that_falls_silent_is_looked_for_again() {
     assert_eq!((code, &*out), (0, "x\n"), "{err}");
 }
 
+/// The metadata with partition 1 leaderless on these replicas. The mock has no broker 9.
+fn without_leader(state: &small::State, asked: &mock::Asked, replicas: &[i32]) -> Reply {
+    let mut answer = metadata(state);
+    let partition = &mut answer.topics[0].partitions[1];
+    partition.leader_id = (-1).into();
+    partition.replica_nodes = replicas.iter().map(|id| (*id).into()).collect();
+    asked.answer::<MetadataRequest>(&answer)
+}
+
+#[test]
+fn an_election_is_waited_for() {
+    let mock = Mock::start(2, |state, asked| {
+        let is_electing = asked.is::<MetadataRequest>() && state.count(ApiKey::Metadata) < 6;
+        is_electing.then(|| without_leader(state, asked, &[1, 2, 9]))
+    });
+    mock.change(|state| {
+        state.logs.push(Vec::new());
+        state.append(1, b"x");
+    });
+    assert_eq!(run(&mock, "consume t -e"), (0, "x\n".to_owned(), String::new()));
+}
+
+#[test]
+fn an_offline_partition_holds_up_no_other_and_is_read_when_it_is_back() {
+    for line in ["consume t -o start -n 2", "consume t -o start -n 2 -g g"] {
+        let mock = Mock::start(1, |state, asked| {
+            let is_offline = asked.is::<MetadataRequest>() && state.logs[1].is_empty();
+            is_offline.then(|| without_leader(state, asked, &[9]))
+        });
+        mock.change(|state| {
+            state.logs.push(Vec::new());
+            state.append(0, b"t-0");
+        });
+        let mut reader = start(&mock, line);
+        let mut lines = reader.lines().lines();
+        assert_eq!(lines.next().unwrap().unwrap(), "t-0");
+        mock.change(|state| state.append(1, b"t-1"));
+        assert_eq!(lines.next().unwrap().unwrap(), "t-1");
+        let (code, _, err) = reader.output();
+        assert!(code == 0 && err.contains("t-1: no leader: broker 9 is down"), "{err}");
+    }
+}
+
+#[test]
+fn records_without_a_key_avoid_an_offline_partition() {
+    let mock = Mock::start(1, |state, asked| {
+        asked.is::<MetadataRequest>().then(|| without_leader(state, asked, &[9]))
+    });
+    mock.change(|state| state.logs.push(Vec::new()));
+    let produce = |options: &str| {
+        let mut writer = start(&mock, &format!("produce t -X batch.size=1 {options}"));
+        writer.0.stdin.take().unwrap().write_all(b"a\nb\nc\nd\n").unwrap();
+        writer.output()
+    };
+    let (code, _, err) = produce("-X delivery.timeout.ms=5000");
+    assert!(code == 0 && err.contains("4 records to t-0"), "{err}");
+    let (code, _, err) = produce("-p 1 -X delivery.timeout.ms=1");
+    assert!(code == 4 && err.contains("error: t-1 has no leader: broker 9 is down"), "{err}");
+}
+
 #[test]
 fn any_number_of_partitions_may_move_at_once() {
     const PARTITIONS: usize = 150;

@@ -20,6 +20,7 @@ use super::{Acks, Identity, ProduceError};
 use crate::error::ClientError;
 use crate::metadata::ClusterView;
 use crate::offsets::Partition;
+use crate::outage::Outage;
 use crate::wait::Deadline;
 use crate::{Client, Lane, text};
 
@@ -52,6 +53,42 @@ pub(super) struct Outcome {
 pub(super) struct Leaders {
     view: ClusterView,
     asked_at: Instant,
+}
+
+impl Leaders {
+    pub(super) const fn view(&self) -> &ClusterView {
+        &self.view
+    }
+
+    /// The first of these batches' partitions for which the metadata shows an outage.
+    fn outage(&self, batches: &[Batch]) -> Option<(Partition, Outage)> {
+        batches.iter().find_map(|batch| {
+            let outage = Outage::of(&self.view, self.view.partition(&batch.partition)?)?;
+            Some((batch.partition.clone(), outage))
+        })
+    }
+}
+
+/// The error when the delivery timeout is over: it names the broker that is missing, where that is known.
+fn timed_out(
+    (topic, index): &Partition,
+    outage: Option<(Partition, Outage)>,
+    refusal: Option<ProduceError>,
+    after: Duration,
+) -> ProduceError {
+    match (outage, refusal) {
+        (Some(((topic, index), outage)), None) => {
+            ClientError::Unavailable { partition: format!("{topic}-{index}"), outage, after }.into()
+        }
+        (Some((partition, outage)), Some(ProduceError::Refused { code, .. })) => {
+            let (topic, partition) = partition;
+            ProduceError::Refused { topic, partition, code, words: Some(outage.to_string()) }
+        }
+        (_, Some(refusal)) => refusal,
+        (None, None) => {
+            ClientError::TimedOut { what: format!("a write to {topic}-{index}"), after }.into()
+        }
+    }
 }
 
 /// What a partition has got.
@@ -169,11 +206,10 @@ impl Sender {
                 // The next parts of what had to be split.
                 continue;
             }
-            outcome.leaders = None;
+            let leaders = outcome.leaders.take();
             if !deadline.pause().await {
-                let what = format!("a leader of {}", ready[0].partition.0);
-                let late = ClientError::TimedOut { what, after: endurance };
-                return Err(refusal.unwrap_or_else(|| late.into()));
+                let outage = leaders.and_then(|leaders| leaders.outage(&ready));
+                return Err(timed_out(&ready[0].partition, outage, refusal, endurance));
             }
         }
     }

@@ -1,0 +1,174 @@
+//! Why a partition cannot be served, and how long a command waits for it.
+//!
+//! Owns: [`Outage`], read from the metadata, and the time that one client has already waited. Never: sends a
+//! request or reads a clock. Invariant: a command waits for an outage once, however many requests it makes.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use ottla_protocol::error_code::ErrorCode;
+use tokio::time::Instant;
+
+use crate::metadata::{ClusterView, Partition, PartitionView};
+
+/// How long to retry when too few replicas are online to elect a leader. It covers metadata that is a moment
+/// old, and Apache Kafka, which needs no majority.
+const GRACE: Duration = Duration::from_secs(1);
+/// A failure that comes this long after the last retry starts a new wait.
+const FORGET_AFTER: Duration = Duration::from_secs(5);
+
+/// The state of a partition whose leader does not answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outage {
+    pub has_leader: bool,
+    /// Brokers that hold a replica and are not in the cluster now.
+    pub brokers_down: Vec<i32>,
+    /// Brokers that run, but whose replica is offline, as after a disk failure.
+    pub replicas_offline: Vec<i32>,
+    /// Too few replicas are online for an election: only the return of a broker ends it.
+    pub needs_broker: bool,
+}
+
+impl Outage {
+    /// `None` where the metadata shows no reason for a failure.
+    #[must_use]
+    pub fn of(view: &ClusterView, partition: &PartitionView) -> Option<Self> {
+        let runs = |id: &i32| view.brokers.iter().any(|broker| broker.id == *id);
+        let (mut brokers_down, mut replicas_offline) = (Vec::new(), Vec::new());
+        for id in &partition.replicas {
+            if !runs(id) {
+                brokers_down.push(*id);
+            } else if partition.offline.contains(id) {
+                replicas_offline.push(*id);
+            }
+        }
+        brokers_down.sort_unstable();
+        replicas_offline.sort_unstable();
+        let lost = brokers_down.len() + replicas_offline.len();
+        let needs_broker = lost > 0 && lost * 2 >= partition.replicas.len();
+        let has_leader = partition.leader >= 0;
+        (!has_leader || needs_broker).then_some(Self {
+            has_leader,
+            brokers_down,
+            replicas_offline,
+            needs_broker,
+        })
+    }
+
+    /// The same for a partition that has no leader and cannot elect one.
+    #[must_use]
+    pub fn offline(view: &ClusterView, partition: &PartitionView) -> Option<Self> {
+        Self::of(view, partition).filter(|outage| !outage.has_leader && outage.needs_broker)
+    }
+
+    /// What the partition waits for, such as `broker 3 is down`.
+    #[must_use]
+    pub fn cause(&self) -> String {
+        let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
+        let down = match &self.brokers_down[..] {
+            [] => None,
+            [id] => Some(format!("broker {id} is down")),
+            ids => Some(format!("brokers {} are down", list(ids))),
+        };
+        let offline = match &self.replicas_offline[..] {
+            [] => None,
+            [id] => Some(format!("the replica on broker {id} is offline")),
+            ids => Some(format!("the replicas on brokers {} are offline", list(ids))),
+        };
+        let election = (!self.needs_broker).then(|| "an election is in progress".to_owned());
+        [down, offline, election].into_iter().flatten().collect::<Vec<_>>().join(", and ")
+    }
+}
+
+impl fmt::Display for Outage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = if self.has_leader { "no majority of replicas" } else { "no leader" };
+        write!(f, "{state}: {}", self.cause())
+    }
+}
+
+/// What one client has already waited for.
+#[derive(Debug, Default)]
+pub(crate) struct Retries {
+    /// The first and the last attempt, by the brokers that were missing.
+    waits: BTreeMap<Vec<i32>, (Instant, Instant)>,
+    /// Partitions whose leader kept refusing for lack of a majority: with which error, and when last.
+    given_up: BTreeMap<Partition, (ErrorCode, Instant)>,
+}
+
+impl Retries {
+    pub(crate) fn give_up(&mut self, partition: Partition, code: ErrorCode, now: Instant) {
+        self.given_up.insert(partition, (code, now));
+    }
+
+    /// The error with which a partition was given up a moment ago.
+    pub(crate) fn given_up(&self, partition: &Partition, now: Instant) -> Option<ErrorCode> {
+        let (code, at) = self.given_up.get(partition)?;
+        (now.saturating_duration_since(*at) < FORGET_AFTER).then_some(*code)
+    }
+
+    /// Notes a failed attempt that ran from `started` to `now`, and says whether to try again. An election,
+    /// or a failure without a visible cause, is retried for `timeout`.
+    pub(crate) fn allow(
+        &mut self,
+        outage: Option<&Outage>,
+        (started, now): (Instant, Instant),
+        timeout: Duration,
+    ) -> bool {
+        let lasting = outage.filter(|outage| outage.needs_broker);
+        let awaited = lasting.map(|of| [&of.brokers_down[..], &of.replicas_offline[..]].concat());
+        let (first, last) = self.waits.entry(awaited.unwrap_or_default()).or_insert((started, now));
+        if started.saturating_duration_since(*last) > FORGET_AFTER {
+            *first = started;
+        }
+        *last = now;
+        let limit = if lasting.is_some() { GRACE.min(timeout) } else { timeout };
+        now.saturating_duration_since(*first) < limit
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::BrokerView;
+
+    const TIMEOUT: Duration = Duration::from_secs(30);
+
+    /// In a cluster of which brokers 1 and 2 run.
+    fn outage(leader: i32, replicas: &[i32], offline: &[i32]) -> Option<Outage> {
+        let broker = |id| BrokerView { id, host: "h".to_owned(), port: id, rack: None };
+        let view = ClusterView { brokers: vec![broker(1), broker(2)], ..ClusterView::default() };
+        let (replicas, offline) = (replicas.to_vec(), offline.to_vec());
+        Outage::of(&view, &PartitionView { leader, replicas, offline, ..PartitionView::default() })
+    }
+
+    #[test]
+    fn an_outage_names_the_brokers_that_the_partition_waits_for() {
+        let text = |leader, replicas: &[i32], offline: &[i32]| {
+            outage(leader, replicas, offline).map(|of| of.to_string()).unwrap_or_default()
+        };
+        assert_eq!(text(1, &[1, 2, 3], &[3]), "");
+        assert_eq!(text(-1, &[3], &[3]), "no leader: broker 3 is down");
+        assert_eq!(text(-1, &[4, 1, 3], &[]), "no leader: brokers 3, 4 are down");
+        assert_eq!(text(-1, &[2], &[2]), "no leader: the replica on broker 2 is offline");
+        assert_eq!(text(1, &[1, 3], &[3]), "no majority of replicas: broker 3 is down");
+        assert_eq!(text(-1, &[1, 2], &[]), "no leader: an election is in progress");
+    }
+
+    #[test]
+    fn an_election_is_waited_for_and_a_dead_broker_is_not() {
+        let (election, dead) = (outage(-1, &[1, 2, 3], &[3]), outage(-1, &[3], &[3]));
+        let (start, mut retries) = (Instant::now(), Retries::default());
+        let mut allow = |outage: &Option<Outage>, seconds: u64| {
+            let now = start + Duration::from_secs(seconds);
+            retries.allow(outage.as_ref(), (now, now), TIMEOUT)
+        };
+        assert!(allow(&dead, 0));
+        assert!(!allow(&dead, 1));
+        assert!(!allow(&dead, 2), "the command's next request does not wait again");
+        assert!((2..32).all(|second| allow(&election, second)));
+        assert!(!allow(&election, 32));
+        assert!(allow(&election, 60), "a later election is a new one");
+    }
+}

@@ -1,0 +1,113 @@
+//! Topics whose replication factor does not survive the loss of a broker.
+//!
+//! Owns: these warnings of `cluster health`, each with the command that fixes it. Pure. Never: makes a
+//! cluster unhealthy: it works as it was configured.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use ottla_client::metadata::{BrokerView, ClusterView, TopicView};
+
+/// The smallest Raft group that has a majority without one of its members.
+const SAFE: usize = 3;
+
+/// Partitions of one topic that have the same, too small, replication factor.
+#[derive(Debug)]
+pub(super) struct Risk<'a> {
+    pub(super) topic: &'a TopicView,
+    factor: usize,
+    pub(super) partitions: Vec<i32>,
+    /// The brokers to put them on; fewer than three where no more are running.
+    targets: Vec<i32>,
+}
+
+pub(super) fn risks(view: &ClusterView) -> Vec<Risk<'_>> {
+    let partitions = view.topics.iter().flat_map(|topic| &topic.partitions);
+    let mut brokers: BTreeSet<i32> = view.brokers.iter().map(|broker| broker.id).collect();
+    brokers.extend(partitions.flat_map(|partition| &partition.replicas));
+    let mut risks = Vec::new();
+    for topic in view.topics.iter().filter(|_| brokers.len() > 1) {
+        for factor in 1..SAFE {
+            let partitions = topic.partitions.iter().filter(|of| of.replicas.len() == factor);
+            let partitions: Vec<i32> = partitions.map(|partition| partition.index).collect();
+            if !partitions.is_empty() {
+                risks.push(Risk { topic, factor, partitions, targets: targets(view, topic) });
+            }
+        }
+    }
+    risks
+}
+
+/// Three brokers: in different racks where possible, and those that have most of the topic already.
+fn targets(view: &ClusterView, topic: &TopicView) -> Vec<i32> {
+    let held = |id: i32| topic.partitions.iter().filter(|of| of.replicas.contains(&id)).count();
+    let mut chosen: Vec<&BrokerView> = Vec::new();
+    for _ in 0..SAFE {
+        let others = view.brokers.iter().filter(|of| chosen.iter().all(|taken| taken.id != of.id));
+        let best = others.min_by_key(|broker| {
+            let shares_rack =
+                broker.rack.is_some() && chosen.iter().any(|of| of.rack == broker.rack);
+            (shares_rack, Reverse(held(broker.id)), broker.id)
+        });
+        chosen.extend(best);
+    }
+    chosen.iter().map(|broker| broker.id).collect()
+}
+
+impl Risk<'_> {
+    /// The warning; `selector` names the partitions as `ottla partition move` takes them.
+    pub(super) fn text(&self, selector: &str) -> String {
+        let effect = match self.factor {
+            1 => "a partition is offline while its broker is down",
+            _ => "on Ottla, losing either broker stops writes",
+        };
+        let (condition, targets) = if self.targets.len() == SAFE {
+            ("", self.targets.iter().map(i32::to_string).collect::<Vec<_>>().join(","))
+        } else {
+            ("with three brokers running, ", "A,B,C".to_owned())
+        };
+        format!(
+            "replication factor {}: {effect}; {condition}`ottla partition move {selector} --to {targets} \
+             --wait` raises it to {SAFE}",
+            self.factor
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ottla_client::metadata::PartitionView;
+
+    fn warnings(racks: &[&str], replicas: &[&[i32]]) -> Vec<String> {
+        let broker = |(rack, id): (&&str, i32)| {
+            let rack = Some((*rack).to_owned());
+            BrokerView { id, host: "h".to_owned(), port: id, rack }
+        };
+        let partition = |(replicas, index): (&&[i32], i32)| PartitionView {
+            index,
+            replicas: replicas.to_vec(),
+            ..PartitionView::default()
+        };
+        let partitions = replicas.iter().zip(0..).map(partition).collect();
+        let view = ClusterView {
+            brokers: racks.iter().zip(1..).map(broker).collect(),
+            topics: vec![TopicView { partitions, ..TopicView::default() }],
+            ..ClusterView::default()
+        };
+        risks(&view).iter().map(|risk| risk.text("t")).collect()
+    }
+
+    #[test]
+    fn one_or_two_replicas_are_a_warning_on_several_brokers() {
+        assert!(warnings(&["a"], &[&[1]]).is_empty());
+        assert!(warnings(&["a", "b", "c"], &[&[1, 2, 3]]).is_empty());
+        let [one, two] = &warnings(&["a", "a", "b", "c"], &[&[2], &[2, 1]])[..] else { panic!() };
+        assert!(one.starts_with("replication factor 1: "), "{one}");
+        assert!(
+            two.starts_with("replication factor 2: ") && two.contains("t --to 2,3,4 "),
+            "{two}"
+        );
+        assert!(warnings(&["a"], &[&[2]])[0].contains("with three brokers running"));
+    }
+}

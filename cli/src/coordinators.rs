@@ -1,0 +1,64 @@
+//! Groups and transactional ids whose coordinator is offline.
+//!
+//! Owns: the check of the internal topic that holds them, so that a list says what it lacks and a lookup
+//! does not wait for a broker that is down. Never: retries an election (the client does).
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+
+use ottla_client::Client;
+use ottla_client::metadata::ClusterView;
+use ottla_client::outage::Outage;
+use ottla_coordinator::shard::partition_for;
+use ottla_protocol::error_code::ErrorCode;
+
+use crate::failure::Failure;
+use crate::units;
+
+/// An internal topic whose leaders are coordinators.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StateTopic {
+    name: &'static str,
+    holds: &'static str,
+}
+
+pub(crate) const GROUPS: StateTopic = StateTopic { name: "__consumer_offsets", holds: "groups" };
+pub(crate) const TRANSACTIONS: StateTopic =
+    StateTopic { name: "__transaction_state", holds: "transactional ids" };
+
+impl StateTopic {
+    /// Fails if the partition that holds `id` is offline.
+    pub(crate) async fn require_online(self, client: &Client, id: &str) -> Result<(), Failure> {
+        let view = client.metadata(Some(&[self.name])).await?;
+        let count = view.topic(self.name).map_or(0, |topic| topic.partitions.len());
+        let Some(count) = u32::try_from(count).ok().and_then(NonZeroU32::new) else {
+            return Ok(());
+        };
+        let index = partition_for(id, count).get();
+        let Some(outage) = self.offline(&view).remove(&index) else { return Ok(()) };
+        let message = format!("its coordinator is offline: {}-{index} has {outage}", self.name);
+        Err(Failure::refused(id, ErrorCode::CoordinatorNotAvailable, Some(&message)))
+    }
+
+    /// A failure if a list of all coordinators' entries lacks those of offline partitions.
+    pub(crate) async fn gap(self, client: &Client) -> Result<Option<Failure>, Failure> {
+        let view = client.metadata(Some(&[self.name])).await?;
+        let offline = self.offline(&view);
+        let mut causes: Vec<String> = offline.values().map(Outage::cause).collect();
+        causes.sort();
+        causes.dedup();
+        let message = format!(
+            "the list lacks the {} of {} without a leader: {}",
+            self.holds,
+            units::count(offline.len(), "partition"),
+            causes.join("; ")
+        );
+        let code = ErrorCode::CoordinatorNotAvailable;
+        Ok((!offline.is_empty()).then(|| Failure::refused(self.name, code, Some(&message))))
+    }
+
+    fn offline(self, view: &ClusterView) -> BTreeMap<i32, Outage> {
+        let partitions = view.topic(self.name).into_iter().flat_map(|topic| &topic.partitions);
+        partitions.filter_map(|of| Some((of.index, Outage::offline(view, of)?))).collect()
+    }
+}

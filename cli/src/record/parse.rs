@@ -1,0 +1,255 @@
+//! Reads a JSON record for `produce --input json`.
+//!
+//! Owns: the fields of Ottla's format and of the other [dialects](super::dialect). Never: reads stdin.
+//! Invariant: a record gets the bytes that its writer meant; where they are lost or ambiguous, there is an
+//! error or a warning.
+
+use std::fmt;
+
+use serde::de::{DeserializeOwned, IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+use super::base64;
+use super::dialect::{self, Dialect};
+
+const HEX_DOCUMENT: &str =
+    "an object {\"hex\": …} is stored as JSON text; write binary data as {\"base64\": …}";
+const RPK_NO_VALUE: &str = "rpk writes no value for empty and null values alike; such records are stored as null (tombstones)";
+const CONSOLE_CUT: &str = "the web console that saved this file may have truncated headers; \
+                           `ottla consume --format json` exports them whole";
+
+/// A name with its value.
+type Header = (String, Option<Vec<u8>>);
+
+/// A record to produce, read from a line.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct JsonRecord {
+    pub(crate) topic: Option<String>,
+    pub(crate) partition: Option<i32>,
+    pub(crate) timestamp: Option<i64>,
+    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) value: Option<Vec<u8>>,
+    pub(crate) headers: Vec<Header>,
+    /// It has an offset, so a consumer wrote it.
+    pub(crate) is_exported: bool,
+    /// How the record may differ from what its writer meant.
+    pub(crate) warning: Option<&'static str>,
+}
+
+/// The fields of an object in their order, each as it stands in the line, so that no number is rounded.
+struct Fields<'a>(Vec<(String, &'a RawValue)>);
+
+impl<'de> Deserialize<'de> for Fields<'de> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct Object;
+        impl<'de> Visitor<'de> for Object {
+            type Value = Fields<'de>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields<'de>, A::Error> {
+                let mut fields = Vec::new();
+                while let Some(field) = map.next_entry()? {
+                    fields.push(field);
+                }
+                Ok(Fields(fields))
+            }
+        }
+        from.deserialize_map(Object)
+    }
+}
+
+impl<'a> Fields<'a> {
+    /// Takes a field out; nothing where it is null. Of several the last one counts.
+    fn take(&mut self, name: &str) -> Option<&'a RawValue> {
+        let mut found = None;
+        self.0.retain(|(field, value)| {
+            let is_meant = field == name;
+            found = if is_meant { Some(*value) } else { found };
+            !is_meant
+        });
+        found.filter(|value| value.get() != "null")
+    }
+
+    fn names(&self) -> Vec<&str> {
+        self.0.iter().map(|(name, _)| name.as_str()).collect()
+    }
+}
+
+pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord, String> {
+    // kcat puts raw bytes into strings. Such a line is parsed with one character for each byte.
+    let widened: String;
+    let (text, is_widened) = match std::str::from_utf8(line) {
+        Ok(text) => (text, false),
+        Err(_) => {
+            widened = line.iter().copied().map(char::from).collect();
+            (widened.as_str(), true)
+        }
+    };
+    let fields: Fields<'_> = serde_json::from_str(text).map_err(|error| mistake(text, &error))?;
+    let names = fields.names();
+    let dialect = Dialect::of(&names);
+    if names.contains(&"command") && names.contains(&"errors") {
+        return Err("this is the error report of the command that wrote the input".to_owned());
+    }
+    if is_widened && dialect != Dialect::Kcat {
+        return Err("not UTF-8: save it so, or write binary data as {\"base64\": …}".to_owned());
+    }
+    if dialect == Dialect::Rpk && dialect::rpk_lost_bytes(text) {
+        return Err("rpk has replaced binary data in this record by \\ufffd: export it with \
+                    `ottla consume --format json`"
+            .to_owned());
+    }
+    Reader { dialect, is_widened, warning: None }.record(fields)
+}
+
+/// Why a line is no record.
+fn mistake(line: &str, error: &serde_json::Error) -> String {
+    match serde_json::from_str::<IgnoredAny>(line) {
+        Ok(_) if line.trim_start().starts_with('{') => format!("not JSON: {error}"),
+        Err(_) if line.contains('\0') => {
+            "this is UTF-16, and JSON is UTF-8: save it so, or convert it with iconv".to_owned()
+        }
+        _ if line.starts_with('[') => {
+            "write one record a line, as an object, without [ ] around them".to_owned()
+        }
+        Ok(_) => "a record must be a JSON object".to_owned(),
+        Err(error) => format!("not JSON: {error}"),
+    }
+}
+
+fn read<T: DeserializeOwned>(value: &RawValue) -> Option<T> {
+    serde_json::from_str(value.get()).ok()
+}
+
+/// Reads the fields of one record.
+struct Reader {
+    dialect: Dialect,
+    /// Each character of the line stands for one byte.
+    is_widened: bool,
+    warning: Option<&'static str>,
+}
+
+impl Reader {
+    fn record(mut self, mut fields: Fields<'_>) -> Result<JsonRecord, String> {
+        let (timestamp, value, ignored) = match self.dialect {
+            Dialect::Kcat => ("ts", "payload", ["tstype", "broker"]),
+            _ => ("timestamp", "value", ["decoded", "transaction"]),
+        };
+        if self.dialect == Dialect::Rpk && !fields.names().contains(&value) {
+            self.warning = Some(RPK_NO_VALUE);
+        }
+        let is_exported = fields.take("offset").is_some();
+        let mut record = JsonRecord { is_exported, ..JsonRecord::default() };
+        if let Some(partition) = fields.take("partition") {
+            record.partition = Some(read(partition).ok_or("\"partition\" must be a number")?);
+        }
+        if let Some(time) = fields.take(timestamp) {
+            let wrong = || format!("\"{timestamp}\" must be epoch milliseconds");
+            record.timestamp = Some(read(time).ok_or_else(wrong)?);
+        }
+        record.key = self.bytes("key", fields.take("key"))?;
+        record.value = self.bytes(value, fields.take(value))?;
+        if let Some(headers) = fields.take("headers") {
+            record.headers = self.headers(headers)?;
+        }
+        if let Some(topic) = fields.take("topic") {
+            record.topic = Some(read(topic).ok_or("\"topic\" must be a name")?);
+        }
+        // What a consumer knows and a producer cannot choose.
+        for known in ignored {
+            fields.take(known);
+        }
+        match fields.0.first() {
+            Some((other, _)) => Err(self.dialect.unknown_field(other)),
+            None => Ok(JsonRecord { warning: self.warning, ..record }),
+        }
+    }
+
+    /// A list of objects with key and value, an object of values, or the list of a dialect.
+    fn headers(&mut self, headers: &RawValue) -> Result<Vec<Header>, String> {
+        let text = headers.get();
+        if let Ok(list) = serde_json::from_str::<Vec<Fields<'_>>>(text) {
+            let each = list.into_iter().map(|mut entry| {
+                let key = entry.take("key").ok_or("a header needs a \"key\"")?;
+                let header = self.header(read(key), entry.take("value"))?;
+                match entry.0.first() {
+                    Some((other, _)) => Err(format!("\"{other}\" is no field of a header")),
+                    None => Ok(header),
+                }
+            });
+            return each.collect();
+        }
+        if let Ok(fields) = serde_json::from_str::<Fields<'_>>(text) {
+            let each = fields.0.into_iter();
+            return each.map(|(key, value)| self.header(Some(key), Some(value))).collect();
+        }
+        let pairs: Option<Vec<(&RawValue, &RawValue)>> = match self.dialect {
+            Dialect::Console => serde_json::from_str(text).ok(),
+            Dialect::Kcat => serde_json::from_str::<Vec<&RawValue>>(text)
+                .ok()
+                .filter(|flat| flat.len().is_multiple_of(2))
+                .map(|flat| flat.chunks(2).map(|pair| (pair[0], pair[1])).collect()),
+            Dialect::Ottla | Dialect::Rpk => None,
+        };
+        let pairs = pairs.ok_or("\"headers\" must be [{\"key\": …, \"value\": …}] or an object")?;
+        let each = pairs.into_iter().map(|(key, value)| self.header(read(key), Some(value)));
+        let headers: Vec<Header> = each.collect::<Result<_, _>>()?;
+        let values: Vec<_> = headers.iter().map(|(_, value)| value.as_deref()).collect();
+        if self.dialect == Dialect::Console && dialect::console_may_have_cut(&values) {
+            self.warning = Some(CONSOLE_CUT);
+        }
+        Ok(headers)
+    }
+
+    fn header(&mut self, key: Option<String>, value: Option<&RawValue>) -> Result<Header, String> {
+        let key = self.narrowed(key.ok_or("a header's key must be a string")?)?;
+        let key = String::from_utf8(key).map_err(|_| "a header's key must be UTF-8")?;
+        Ok((key, self.bytes("header value", value)?))
+    }
+
+    fn bytes(&mut self, what: &str, value: Option<&RawValue>) -> Result<Option<Vec<u8>>, String> {
+        let Some(json) = value.map(RawValue::get).filter(|json| *json != "null") else {
+            return Ok(None);
+        };
+        if json.starts_with('"') {
+            let text = serde_json::from_str(json);
+            let text = text.map_err(|error| format!("\"{what}\" is not valid Unicode: {error}"))?;
+            return self.narrowed(text).map(Some);
+        }
+        if let Ok(fields) = serde_json::from_str::<Fields<'_>>(json)
+            && let [(name, text)] = &fields.0[..]
+            && let Some(text) = read::<String>(text)
+        {
+            let damaged = || format!("the {name} of \"{what}\" is damaged");
+            match (name.as_str(), self.dialect) {
+                ("base64", _) => return base64::decode(&text).map(Some).ok_or_else(damaged),
+                ("hex", Dialect::Console) => {
+                    return base64::from_hex(&text).map(Some).ok_or_else(damaged);
+                }
+                // It may as well be somebody's document, such as a colour.
+                ("hex", _) if base64::from_hex(&text).is_some() => {
+                    self.warning = Some(HEX_DOCUMENT)
+                }
+                _ => {}
+            }
+        }
+        // A document or a number is written as it stands.
+        self.narrowed(json.to_owned()).map(Some)
+    }
+
+    /// The bytes that a piece of the line stands for.
+    fn narrowed(&self, text: String) -> Result<Vec<u8>, String> {
+        if !self.is_widened {
+            return Ok(text.into_bytes());
+        }
+        let bytes: Result<Vec<u8>, _> = text.chars().map(u8::try_from).collect();
+        bytes.map_err(|_| "the line mixes raw bytes and Unicode escapes".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests;
