@@ -3,7 +3,7 @@
 //! Owns: the tables (one file per area) and looking keys up in them, and which topic or group key
 //! takes its default from which broker key. Never: holds values.
 //! Invariants: names are unique within a scope; the sets equal Apache Kafka 4.4's plus
-//! [`OTTLA_PREFIX`] (checked against an extract of what a real broker answers).
+//! [`OTTLA_PREFIX`] and `group_defaults` (checked against an extract of what a real broker answers).
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -13,6 +13,7 @@ use crate::nearest;
 
 mod client_metrics;
 mod group;
+mod group_defaults;
 mod groups;
 mod listeners;
 mod log;
@@ -30,6 +31,7 @@ mod synonyms;
 mod topic;
 mod transactions;
 
+pub(crate) use group_defaults::own_group_default;
 pub use synonyms::{broker_default_of_group_key, broker_default_of_topic_key, synonyms};
 
 /// What the names of our own keys start with.
@@ -44,6 +46,7 @@ const AREAS: &[(&str, &[ConfigKey])] = &[
     ("Topics of the cluster, replication", replication::KEYS),
     ("Groups and offsets", groups::KEYS),
     ("Share groups", share::KEYS),
+    ("Defaults for share groups that only Ottla has", group_defaults::KEYS),
     ("Streams groups", streams::KEYS),
     ("Transactions", transactions::KEYS),
     ("Quotas and metrics", quotas::KEYS),

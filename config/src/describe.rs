@@ -209,7 +209,9 @@ pub fn group(
     let shown =
         |key: &&ConfigKey| key.visibility == Visibility::Public || overrides.contains_key(key.name);
     for key in catalog::keys(Scope::Group).filter(shown) {
-        let broker_name = broker_default_of_group_key(key.name);
+        // A default that Kafka lacks is named only when it is set.
+        let broker_name = Some(broker_default_of_group_key(key.name))
+            .filter(|name| catalog::own_group_default(name).is_none() || broker.is_set(name));
         let value = match (overrides.get(key.name), &broker_name) {
             (Some(text), _) => Some(key.parse(text)?.text()),
             (None, Some(name)) => match broker.value(name)? {

@@ -96,7 +96,7 @@ fn explain_key(key: &'static ConfigKey) -> Explanation {
         synonyms: synonyms.into_iter().filter(|synonym| *synonym != key.name).collect(),
         default_from: match key.scope {
             Scope::Topic => catalog::broker_default_of_topic_key(key.name).map(str::to_owned),
-            Scope::Group => catalog::broker_default_of_group_key(key.name),
+            Scope::Group => Some(catalog::broker_default_of_group_key(key.name)),
             Scope::Broker | Scope::ClientMetrics => None,
         },
     }

@@ -61,12 +61,13 @@ impl ConfigLayers {
     pub fn effective(&self) -> Values {
         let mut effective = self.static_values.clone();
         for layer in [&self.dynamic_default, &self.dynamic_broker] {
-            for name in layer.keys() {
+            let layer = layer.iter().filter(|(name, text)| !is_invalid_group_default(name, text));
+            for (name, _) in layer.clone() {
                 for synonym in synonyms(name) {
                     effective.remove(synonym);
                 }
             }
-            effective.extend(layer.iter().map(|(name, text)| (name.clone(), text.clone())));
+            effective.extend(layer.map(|(name, text)| (name.clone(), text.clone())));
         }
         effective
     }
@@ -106,6 +107,11 @@ impl ConfigLayers {
     }
 }
 
+/// Earlier releases stored these keys unchecked. An invalid value must not keep the broker from starting.
+fn is_invalid_group_default(name: &str, text: &str) -> bool {
+    catalog::own_group_default(name).is_some_and(|key| key.parse(text).is_err())
+}
+
 /// Whom a dynamic broker value is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DynamicTarget {
@@ -136,6 +142,17 @@ mod tests {
             ("num.partitions", "4"),
         ]);
         assert_eq!(layers.effective(), expected);
+    }
+
+    #[test]
+    fn an_invalid_group_default_is_refused_but_a_stored_one_is_skipped() {
+        let name = "group.share.auto.offset.reset";
+        let mut layers = ConfigLayers::from_static(values(&[(name, "earliest")]));
+        layers.dynamic_default = values(&[(name, "oldest")]);
+        let checked =
+            ConfigLayers::check_dynamic(&layers.dynamic_default, DynamicTarget::AllBrokers);
+        assert!(checked.unwrap_err().to_string().contains(name));
+        assert_eq!(layers.effective(), layers.static_values);
     }
 
     #[test]

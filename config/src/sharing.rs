@@ -26,6 +26,12 @@ pub struct ShareConfig {
     pub lock: Duration,
     /// How often a record is given out.
     pub deliveries_max: i16,
+    /// The default of `share.auto.offset.reset`.
+    pub offset_reset: String,
+    /// The default of `share.isolation.level`.
+    pub isolation_level: String,
+    /// The default of `share.renew.acknowledge.enable`.
+    pub renew_enabled: bool,
     pub coordinator: ShareCoordinatorConfig,
     pub dead_letters: DeadLetterConfig,
 }
@@ -49,6 +55,10 @@ pub struct DeadLetterConfig {
     pub auto_create: bool,
     /// What their names begin with; empty for any name.
     pub prefix: String,
+    /// The topic of groups that do not set one; empty for none.
+    pub default_topic: String,
+    /// The default of `errors.deadletterqueue.copy.record.enable`.
+    pub copy_records: bool,
 }
 
 impl ShareConfig {
@@ -64,6 +74,9 @@ impl ShareConfig {
             locks_max: i64::from(typed.int("group.share.partition.max.record.locks")?),
             lock: typed.millis("group.share.record.lock.duration.ms")?,
             deliveries_max: i16::try_from(deliveries).unwrap_or(i16::MAX),
+            offset_reset: typed.text("group.share.auto.offset.reset")?,
+            isolation_level: typed.text("group.share.isolation.level")?,
+            renew_enabled: typed.boolean("group.share.renew.acknowledge.enable")?,
             coordinator: ShareCoordinatorConfig {
                 topic_partitions: typed.int("share.coordinator.state.topic.num.partitions")?,
                 topic_replication_factor: typed
@@ -78,6 +91,8 @@ impl ShareConfig {
             dead_letters: DeadLetterConfig {
                 auto_create: typed.boolean("errors.deadletterqueue.auto.create.topics.enable")?,
                 prefix: typed.text("errors.deadletterqueue.topic.name.prefix")?,
+                default_topic: typed.text("group.errors.deadletterqueue.topic.name")?,
+                copy_records: typed.boolean("group.errors.deadletterqueue.copy.record.enable")?,
             },
         })
     }

@@ -52,15 +52,6 @@ const TOPIC_DEFAULTS_SAME_NAME: &[&str] = &[
     "unclean.leader.election.enable",
 ];
 
-/// Group keys that no broker key stands behind.
-const GROUP_ONLY: &[&str] = &[
-    "errors.deadletterqueue.copy.record.enable",
-    "errors.deadletterqueue.topic.name",
-    "share.auto.offset.reset",
-    "share.isolation.level",
-    "share.renew.acknowledge.enable",
-];
-
 /// All names that mean the same as this broker key, the one that wins first.
 pub fn synonyms(name: &str) -> Vec<&str> {
     let chain = CHAINS.iter().find(|chain| chain.contains(&name));
@@ -77,9 +68,9 @@ pub fn broker_default_of_topic_key(name: &str) -> Option<&'static str> {
 
 /// The broker key that gives a group key its default; Kafka puts `group.` before the name. Of a list the
 /// first one is the default.
-pub fn broker_default_of_group_key(name: &str) -> Option<String> {
+pub fn broker_default_of_group_key(name: &str) -> String {
     match name {
-        "streams.assignor.name" => Some("group.streams.assignors".to_owned()),
-        _ => (!GROUP_ONLY.contains(&name)).then(|| format!("group.{name}")),
+        "streams.assignor.name" => "group.streams.assignors".to_owned(),
+        _ => format!("group.{name}"),
     }
 }

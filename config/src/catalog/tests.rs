@@ -56,11 +56,11 @@ fn names_are_kafkas_and_ours() {
             facts().into_iter().filter(|f| f.scope == scope).map(|f| f.name).collect();
         let here: BTreeSet<String> = keys(scope)
             .map(|key| key.name.to_owned())
-            .filter(|name| !name.starts_with(OTTLA_PREFIX))
+            .filter(|name| !name.starts_with(OTTLA_PREFIX) && own_group_default(name).is_none())
             .collect();
         assert_eq!(here, kafka, "{scope:?}");
     }
-    assert_eq!(keys(Scope::Broker).count(), 381 + 15);
+    assert_eq!(keys(Scope::Broker).count(), 381 + 15 + group_defaults::KEYS.len());
     assert_eq!(keys(Scope::Topic).count(), 38 + 1);
 }
 
@@ -150,10 +150,7 @@ fn every_key_has_a_sentence() {
 fn topic_and_group_keys_stand_on_broker_keys_of_the_same_type() {
     let pairs = keys(Scope::Topic)
         .filter_map(|key| Some((key, broker_default_of_topic_key(key.name)?.to_owned())))
-        .chain(
-            keys(Scope::Group)
-                .filter_map(|key| Some((key, broker_default_of_group_key(key.name)?))),
-        );
+        .chain(keys(Scope::Group).map(|key| (key, broker_default_of_group_key(key.name))));
     for (key, broker_name) in pairs {
         let broker = lookup(Scope::Broker, &broker_name).unwrap();
         // Kafka's one exception: a group has one of the assignors that the brokers list.

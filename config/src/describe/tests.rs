@@ -146,3 +146,12 @@ fn dynamic_defaults_show_only_themselves() {
          min.insync.replicas=1@DYNAMIC_DEFAULT_BROKER_CONFIG"
     );
 }
+
+#[test]
+fn a_group_shows_the_broker_wide_default_that_it_inherits() {
+    let layers =
+        ConfigLayers::from_static(values(&[("group.share.auto.offset.reset", "earliest")]));
+    let entry = find(group(&layers, &Values::new()).unwrap(), "share.auto.offset.reset");
+    assert_eq!(entry.value.as_deref(), Some("earliest"));
+    assert_eq!(entry.source, ConfigSource::StaticBroker);
+}
