@@ -19,6 +19,10 @@ use crate::group::settings::GroupSettings;
 use crate::group::subscription::{Assignment, Subscription, write_assignment};
 use crate::metadata::MetadataImage;
 
+/// Assignors that clients ship with. Their members need nothing but partitions, although an assignment may
+/// have user data: librdkafka copies each member's own subscription data into it.
+const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
 impl ConsumerGroup {
     /// The group that a classic one becomes when the first consumer of the new protocol joins; `None` if it
     /// has to stay as it is. Who waits in the classic group is told to join again.
@@ -135,7 +139,7 @@ fn upgraded(
 ) -> Option<ConsumerMember> {
     let subscription = Subscription::read(member.metadata(protocol)?)?;
     let assignment = Assignment::read(&member.assignment);
-    if assignment.has_user_data {
+    if assignment.has_user_data && !STANDARD_ASSIGNORS.contains(&protocol) {
         return None;
     }
     let assigned = partitions_of(&assignment.partitions, image);

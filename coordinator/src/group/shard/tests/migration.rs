@@ -186,6 +186,26 @@ fn groups_that_may_not_change_do_not() {
     assert!(bench.beat(joining("new", &["t"])).is_err());
 }
 
+/// librdkafka's cooperative-sticky assignments have user data from a group's second rebalance on.
+#[test]
+fn user_data_of_a_standard_assignor_does_not_prevent_the_upgrade() {
+    let mut bench = Bench::new();
+    bench.topic("t", 2);
+    let request = cooperative("", &[]);
+    let protocol_name = Some(request.protocols[0].name.clone());
+    assert_eq!(protocol_name.as_deref(), Some("cooperative-sticky"));
+    let token = bench.join(request);
+    bench.form();
+    let id = bench.joined(token).member_id.to_string();
+    let (member, assignment) = given(&id, &[0, 1]);
+    let with_user_data = [&assignment[..assignment.len() - 4], &[0, 0, 0, 1, 9]].concat();
+    let (token, assignments) = (bench.token(), vec![(member, with_user_data.into())]);
+    bench.step(Input::Sync(token, SyncRequest { assignments, protocol_name, ..syncing(&id, 1) }));
+    assert_eq!(bench.synced(token).error, None);
+    bench.beat(joining("new", &["t"])).unwrap();
+    assert_eq!(bench.described().members.len(), 2);
+}
+
 /// Kafka Streams for one: its threads end over an assignment without it.
 #[test]
 fn a_group_whose_assignor_says_more_than_partitions_stays_classic() {
