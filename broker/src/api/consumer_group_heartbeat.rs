@@ -4,7 +4,9 @@
 //! `group.coordinator.rebalance.protocols` leaves the protocol out. From v1 on members bring their own ids
 //! (KIP-1082), and may subscribe by a regular expression.
 //! Differences from Apache Kafka: topics of an expression are known at once, not with the next heartbeat;
-//! what is wrong with one is said in other words.
+//! what is wrong with one is said in other words. A member of a group that no longer exists gets
+//! UNKNOWN_MEMBER_ID and rejoins, where Kafka's GROUP_ID_NOT_FOUND is fatal. A classic group with a standard
+//! assignor is upgraded even if its assignments have user data, as librdkafka's do.
 
 use std::sync::Arc;
 

@@ -4,7 +4,8 @@
 //! ids that do not exist (v10, KIP-848) UNKNOWN_TOPIC_ID; the others are committed. Up to v4 a client may
 //! say how long its offsets live. The empty group id is one like any other here. Of another broker, which
 //! restores a lost cluster, offsets are taken whatever topics and members there are.
-//! Differences from Apache Kafka: none in the answers that `tests/differential` compares.
+//! Differences from Apache Kafka: a member of a group that no longer exists gets UNKNOWN_MEMBER_ID and
+//! rejoins, where Kafka's GROUP_ID_NOT_FOUND is fatal.
 
 use std::sync::Arc;
 

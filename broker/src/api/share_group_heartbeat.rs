@@ -3,7 +3,8 @@
 //! Behaviour: see `coordinator::group`, `share`. Refused while the cluster's `share.version` is 0. Where a
 //! member subscribes to partitions in which its group has not begun, the answer waits until share
 //! coordinators keep their state, and has them; what takes longer comes with a later one. Differences from
-//! Apache Kafka: there the member hears of all these partitions with its next heartbeat.
+//! Apache Kafka: there the member hears of all these partitions with its next heartbeat. A member of a group
+//! that no longer exists gets UNKNOWN_MEMBER_ID and rejoins, where Kafka's GROUP_ID_NOT_FOUND is fatal.
 
 use std::sync::Arc;
 

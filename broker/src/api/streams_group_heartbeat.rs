@@ -4,7 +4,8 @@
 //! `group.coordinator.rebalance.protocols` leaves the protocol out. Internal topics that are missing are
 //! created in the client's name (`streams_topics`). Version 1 tells which client tags are missing.
 //! Differences from Apache Kafka: while a group changes, heartbeats are asked for more often. The answer to
-//! one that has topics created waits for them, and names what went wrong at once.
+//! one that has topics created waits for them, and names what went wrong at once. A member of a group that no
+//! longer exists gets UNKNOWN_MEMBER_ID and rejoins, where Kafka's GROUP_ID_NOT_FOUND is fatal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

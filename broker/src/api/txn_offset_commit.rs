@@ -4,7 +4,8 @@
 //! coordinator is asked first whether the group's partition belongs to it; from v5 on it joins by that
 //! (KIP-890), before which AddOffsetsToTxn does it. From v3 on the consumer's membership is checked
 //! (KIP-447); from v6 on topics go by id (KIP-1319).
-//! Differences from Apache Kafka: none known.
+//! Differences from Apache Kafka: a member of a group that no longer exists gets UNKNOWN_MEMBER_ID and
+//! rejoins, where Kafka's GROUP_ID_NOT_FOUND is fatal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -291,6 +291,10 @@ impl OffsetCommitRequest {
         match self.missing_group {
             _ if self.generation < 0 => Ok(()),
             MissingGroup::IllegalGeneration => Err(GroupError::IllegalGeneration),
+            // Clients join again on this error. GROUP_ID_NOT_FOUND would end the application.
+            MissingGroup::GroupIdNotFound if !self.member_id.is_empty() => {
+                Err(GroupError::UnknownMemberId)
+            }
             MissingGroup::GroupIdNotFound => Err(GroupError::GroupIdNotFound),
         }
     }

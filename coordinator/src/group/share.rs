@@ -53,6 +53,8 @@ pub(crate) struct ShareGroup {
     seen: Option<Offset>,
     /// When the states of partitions were last asked for, and not heard of since.
     initializing_since: Option<MonoTime>,
+    /// A heartbeat skipped the search for new partitions because of `initializing_since`.
+    is_search_deferred: bool,
     /// The epoch of the last [`ShareBeginning`]; 0 if there was none since the group was read from the log.
     newest_beginning: i32,
     /// When the last epoch began, if that was since the group was read from the log.
@@ -71,6 +73,7 @@ impl ShareGroup {
             states: StatePartitions::default(),
             seen: None,
             initializing_since: None,
+            is_search_deferred: false,
             newest_beginning: 0,
             changed_at: None,
         }

@@ -30,6 +30,13 @@ pub(super) fn not_found(message: String) -> Refusal {
     Refusal::new(GroupError::GroupIdNotFound, message)
 }
 
+/// The error for a member whose group no longer exists, as after a restore. Kafka answers
+/// GROUP_ID_NOT_FOUND, which is fatal to clients; on UNKNOWN_MEMBER_ID they join again.
+pub(super) fn must_rejoin(group: &str, member: &str) -> Refusal {
+    let message = format!("Member {member} is not a member of group {group}.");
+    Refusal::new(GroupError::UnknownMemberId, message)
+}
+
 impl GroupShard {
     pub(super) fn on_consumer_heartbeat(
         &mut self,
@@ -74,7 +81,7 @@ impl GroupShard {
                 groups.insert(id, ConsumerGroup::new(Arc::clone(id)));
                 return Ok(());
             }
-            None => return Err(not_found(format!("Consumer group {id} not found."))),
+            None => return Err(must_rejoin(id, &request.member_id)),
         };
         if !request.joins() {
             // It may have been silent while its group became a classic one. Kafka says the same as to a

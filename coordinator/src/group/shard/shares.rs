@@ -8,6 +8,7 @@ use std::time::Duration;
 use ottla_protocol::model::Now;
 
 use super::GroupShard;
+use super::consumers::must_rejoin;
 use crate::group::classic::Turn;
 use crate::group::effects::Effects;
 use crate::group::events;
@@ -109,8 +110,11 @@ impl GroupShard {
             return Err(not_found(format!("Group {id} is not a share group.")));
         }
         let is_new = !self.groups.contains(id);
-        if is_new && !request.joins() {
+        if is_new && request.leaves() {
             return Err(not_found(format!("Share group {id} not found.")));
+        }
+        if is_new && !request.joins() {
+            return Err(must_rejoin(id, &request.member_id));
         }
         self.ensure_share_group(id);
         let Some((group, mut turn)) = self.turn::<ShareGroup>(now, id, effects) else {

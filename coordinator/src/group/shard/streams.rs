@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ottla_protocol::model::Now;
 
 use super::GroupShard;
-use super::consumers::not_found;
+use super::consumers::{must_rejoin, not_found};
 use crate::group::classic::{ClassicGroup, Turn};
 use crate::group::effects::Effects;
 use crate::group::kind::GroupKind as _;
@@ -33,11 +33,13 @@ impl GroupShard {
             if request.joins() {
                 return self.on_first_heartbeat(now, request, effects);
             }
+            if !request.leaves() && self.is_free_for_streams(id) {
+                return Err(must_rejoin(id, &request.member_id));
+            }
             let is_there = self.groups.contains(id);
             return Err(not_found(match is_there {
                 true => format!("Group {id} is not a streams group."),
-                false if request.leaves() => format!("Group {id} not found."),
-                false => format!("Streams group {id} not found."),
+                false => format!("Group {id} not found."),
             }));
         }
         let Some((group, mut turn)) = self.turn::<StreamsGroup>(now, id, effects) else {
@@ -49,6 +51,13 @@ impl GroupShard {
         }
     }
 
+    /// Whether the id is unused, or belongs to an empty classic group, which is what restored offsets have.
+    fn is_free_for_streams(&self, id: &str) -> bool {
+        self.groups
+            .any(id)
+            .is_none_or(|group| ClassicGroup::of(group).is_some_and(|of| of.check_delete().is_ok()))
+    }
+
     /// Makes the group that somebody joins, of nothing or of an empty classic one.
     fn on_first_heartbeat(
         &mut self,
@@ -57,11 +66,7 @@ impl GroupShard {
         effects: &mut Effects,
     ) -> Result<StreamsBeat, Refusal> {
         let id = &request.group_id;
-        let is_free = match self.groups.any(id) {
-            None => true,
-            Some(group) => ClassicGroup::of(group).is_some_and(|of| of.check_delete().is_ok()),
-        };
-        if !is_free {
+        if !self.is_free_for_streams(id) {
             return Err(not_found(format!("Group {id} is not a streams group.")));
         }
         let written = effects.records.len();

@@ -2,7 +2,8 @@
 //!
 //! Owns: when the group's epoch grows, and the target assignment that follows. Never: revokes anything:
 //! several members may read a partition at once. Behaviour: Kafka's `SimpleAssignor`, in other words: each
-//! partition is read by somebody, and nobody who subscribes to something has nothing.
+//! partition is read by somebody, and nobody who subscribes to something has nothing. With more members than
+//! partitions, every partition has at least two members, so one that hangs does not stop it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -78,14 +79,25 @@ impl ShareGroup {
         for of in self.readable(turn) {
             by_topic.entry(of.topic).or_default().push(of);
         }
+        let partition_count = |name: &Arc<str>| {
+            turn.image.topic(name).and_then(|topic| by_topic.get(&topic.id)).map_or(0, Vec::len)
+        };
+        let subscribed_partitions: BTreeMap<&Arc<str>, usize> = self
+            .members
+            .iter()
+            .map(|(id, member)| (id, member.metadata.topics.iter().map(partition_count).sum()))
+            .collect();
         for (topic, partitions) in &by_topic {
             let Some(name) = turn.image.topic_name(*topic) else { continue };
             let mut members = subscribers(name);
             // Whoever has least comes first, and then one after the other.
             members.sort_by_key(|id| targets.get(*id).map_or(0, Partitions::len));
-            for (of, id) in partitions.iter().zip(members.iter().cycle()) {
+            let available = members.iter().map(|id| subscribed_partitions[*id]).max().unwrap_or(1);
+            let per_partition = members.len().div_ceil(available.max(1));
+            let slots = partitions.iter().flat_map(|of| std::iter::repeat_n(of, per_partition));
+            for (of, id) in slots.zip(members.iter().cycle()) {
                 targets.entry(Arc::clone(id)).or_default().insert(*of);
-                readers.insert(*of, 1);
+                readers.insert(*of, per_partition);
             }
         }
         // Who has nothing yet reads with others, where fewest do.

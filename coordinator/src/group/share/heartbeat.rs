@@ -177,7 +177,8 @@ impl ShareGroup {
     fn begin_partitions(&mut self, turn: &mut Turn<'_>) -> Option<ShareBeginning> {
         let retry = turn.settings.share.initialize_retry;
         let waits = self.initializing_since.is_some_and(|at| turn.now.mono.since(at) < retry);
-        let looked = self.seen == Some(turn.image.end());
+        let looked = self.seen == Some(turn.image.end()) && !self.is_search_deferred;
+        self.is_search_deferred = waits && !looked;
         if waits || (looked && self.states.initializing.is_empty()) {
             return None;
         }

@@ -123,6 +123,10 @@ impl ShareGroup {
             return Err(GroupError::NonEmptyGroup);
         }
         self.begin_epoch(turn);
+        if partitions.is_empty() {
+            // No share coordinator is asked, so members have no response to wait for.
+            return Ok(self.beginning(partitions));
+        }
         let mut states = self.states.clone();
         for (id, name, of_topic) in &partitions {
             for of in of_topic {

@@ -249,14 +249,22 @@ impl StreamsGroup {
         let member = &self.members[&request.member_id];
         let configured = self.configured.as_ref().map(|(_, configured)| configured);
         let knows_endpoints = self.endpoint_epoch == request.endpoint_epoch;
-        let interval = settings.heartbeat_interval;
+        let status = self.status(request, settings, delay);
+        let regular = settings.heartbeat_interval;
+        // Kafka Streams waits two heartbeat intervals for a missing source topic, and then shuts down.
+        let heartbeat_interval =
+            if status.iter().any(|of| of.code == StatusCode::MissingSourceTopics) {
+                regular
+            } else {
+                pace(self.changed_at, turn.now, self.members.len(), regular)
+            };
         StreamsBeat {
             member_id: Arc::clone(&request.member_id),
             member_epoch: member.current.epoch,
-            heartbeat_interval: pace(self.changed_at, turn.now, self.members.len(), interval),
+            heartbeat_interval,
             task_offset_interval: settings.task_offset_interval,
             acceptable_recovery_lag: Some(settings.acceptable_recovery_lag),
-            status: self.status(request, settings, delay),
+            status,
             tasks: is_told.then(|| member.current.assigned.to_assignment()),
             endpoint_epoch: self.endpoint_epoch,
             endpoints: (!knows_endpoints).then(|| self.endpoints(turn.image)),

@@ -360,7 +360,7 @@ fn requests_that_no_group_would_take_are_refused() {
             ConsumerHeartbeat { assignor: Some("best".into()), ..join() },
             GroupError::UnsupportedAssignor,
         ),
-        (brief("a", 3), GroupError::GroupIdNotFound),
+        (brief("a", 3), GroupError::UnknownMemberId),
         (brief("a", -1), GroupError::GroupIdNotFound),
     ];
     for (request, expected) in cases {

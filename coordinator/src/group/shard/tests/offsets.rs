@@ -114,7 +114,8 @@ fn metadata_is_bounded_in_utf16_units() {
 fn commits_are_checked_against_the_membership() {
     let mut bench = Bench::new();
     let with = |member: &str, generation| member_commit(member, generation, "t", 1);
-    assert_eq!(bench.commit(with("x", 1)), Err(GroupError::GroupIdNotFound));
+    assert_eq!(bench.commit(with("x", 1)), Err(GroupError::UnknownMemberId));
+    assert_eq!(bench.commit(with("", 1)), Err(GroupError::GroupIdNotFound));
     let old =
         OffsetCommitRequest { missing_group: MissingGroup::IllegalGeneration, ..with("x", 1) };
     assert_eq!(bench.commit(old), Err(GroupError::IllegalGeneration));
@@ -394,7 +395,7 @@ fn a_group_begins_with_offsets_of_a_transaction() {
         let mut bench = Bench::new();
         assert_eq!(
             commit_in_transaction(&mut bench, member_commit("m", 3, "t", 7)),
-            Err(GroupError::GroupIdNotFound)
+            Err(GroupError::UnknownMemberId)
         );
         assert_eq!(commit_in_transaction(&mut bench, simple_commit("t", 7)), Ok(()));
         assert_eq!(bench.fetch("t", 0), -1);

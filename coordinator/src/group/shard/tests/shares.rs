@@ -92,7 +92,7 @@ fn every_partition_has_a_reader_and_every_member_a_partition() {
     let t = bench.topic("t", 3);
     let first = bench.share(join("m0", &["t"])).unwrap();
     bench.begin(&first);
-    for (members, shared) in [(2, false), (3, false), (5, true)] {
+    for (members, per_partition) in [(2, 1), (3, 1), (4, 2), (5, 2), (7, 3)] {
         for member in 0..members {
             bench.share(join(&format!("m{member}"), &["t"])).unwrap();
         }
@@ -104,8 +104,10 @@ fn every_partition_has_a_reader_and_every_member_a_partition() {
         let all: BTreeSet<TopicIdPartition> = got.iter().flatten().copied().collect();
         assert_eq!(all, partitions(t, &[0, 1, 2]), "{members} members");
         assert!(got.iter().all(|of| !of.is_empty()), "{members} members: {got:?}");
-        let count: usize = got.iter().map(BTreeSet::len).sum();
-        assert_eq!(count > 3, shared, "{members} members: {got:?}");
+        for partition in &all {
+            let readers = got.iter().filter(|of| of.contains(partition)).count();
+            assert_eq!(readers, per_partition, "{members} members: {got:?}");
+        }
     }
 }
 
@@ -218,4 +220,37 @@ fn only_the_group_goes_beyond_what_share_coordinators_know() {
     assert_eq!(late.partitions, []);
     let again = bench.share(beat("m", 2)).unwrap().begins.unwrap();
     assert!(again.state_epoch > 41, "{again:?}");
+}
+
+#[test]
+fn a_member_of_a_missing_group_is_told_to_rejoin() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.share(beat("m", 7)).unwrap_err().error, GroupError::UnknownMemberId);
+    assert_eq!(bench.share(beat("m", -1)).unwrap_err().error, GroupError::GroupIdNotFound);
+    assert!(bench.log.is_empty());
+}
+
+#[test]
+fn a_seek_that_names_no_partition_delays_no_member() {
+    let mut bench = Bench::new();
+    bench.of_partitions(|token| ShareInput::Move(token, GROUP.into(), Vec::new())).unwrap();
+    bench.topic("t", 1);
+    assert!(bench.share(join("m", &["t"])).unwrap().begins.is_some());
+}
+
+#[test]
+fn a_topic_subscribed_during_an_unfinished_deletion_is_initialized_later() {
+    let mut bench = Bench::new();
+    bench.topic("t", 1);
+    let u = bench.topic("u", 1);
+    let first = bench.share(join("m", &["t"])).unwrap();
+    bench.begin(&first);
+    bench.share(beat("m", -1)).unwrap();
+    // The share coordinator never confirms the deletion.
+    bench.of_partitions(|token| ShareInput::Forget(token, GROUP.into(), None)).unwrap();
+    let joined = bench.share(join("n", &["u"])).unwrap();
+    assert_eq!(joined.begins, None);
+    bench.pass_ms(30_000);
+    let later = bench.share(beat("n", joined.member_epoch)).unwrap();
+    assert_eq!(later.begins.unwrap().partitions, [(u, "u".into(), vec![(0, -1)])]);
 }

@@ -97,6 +97,7 @@ fn internal_topics_are_named_and_tasks_follow_once_they_are_there() {
     let mut bench = Bench::with(at_once());
     let first = bench.stream(join("a")).unwrap();
     assert_eq!(codes(&first), [StatusCode::MissingSourceTopics]);
+    assert_eq!(first.heartbeat_interval.as_millis(), 5_000, "Streams waits for two intervals");
     assert_eq!((first.member_epoch, first.tasks), (2, Some(TaskAssignment::default())));
     bench.topic("t", 2);
     bench.pass_ms(1_000);
@@ -219,7 +220,7 @@ fn what_cannot_be_served_is_refused_and_leaves_no_group() {
     (of.source_topics, of.repartition_sources) = (Vec::new(), vec![everything]);
     let error = refused(StreamsHeartbeat { topology: Some(Arc::new(wide)), ..join("a") });
     assert!(error.message.contains("more tasks than a record"), "{error:?}");
-    assert_eq!(refused(beat("a", 3, None)).message, "Streams group g not found.");
+    assert_eq!(refused(beat("a", 3, None)).error, GroupError::UnknownMemberId);
     assert!(bench.shard.groups.is_empty() && bench.log.is_empty());
     bench.stream(join("a")).unwrap();
     let mut other = (*counting()).clone();
@@ -347,4 +348,14 @@ fn only_offsets_of_tasks_that_there_are_count() {
     let offsets = StreamsHeartbeat { offsets: Some(told), ..beat("a", first.member_epoch, None) };
     bench.stream(offsets).unwrap();
     assert_eq!(bench.streams().members[0].offsets.offsets, BTreeMap::from([(task("0", 1), 7)]));
+}
+
+#[test]
+fn a_member_is_told_to_rejoin_a_group_that_has_only_restored_offsets() {
+    let mut bench = Bench::with(at_once());
+    bench.topic("t", 2);
+    bench.commit(member_commit("", -1, "t", 5)).unwrap();
+    let refused = bench.stream(beat("a", 3, None)).unwrap_err();
+    assert_eq!(refused.error, GroupError::UnknownMemberId);
+    bench.stream(join("a")).unwrap();
 }
