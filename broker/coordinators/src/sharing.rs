@@ -5,6 +5,7 @@
 //! Invariant: a share partition is here once at most, in the epoch in which this broker leads its partition.
 
 mod dead_letters;
+mod delivery;
 pub mod keeper;
 mod line;
 mod older;
@@ -17,6 +18,7 @@ mod shared;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use ottla_broker_cluster::leaders::Leaders;
 use ottla_broker_metadata::topics::Topics;
 use ottla_platform::clock::Clock;
@@ -32,12 +34,14 @@ use ottla_share::state::SharePartitionKey;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+pub use delivery::{ConfirmedDelivery, Delivery, Records};
 use keeper::{Keeper, KeptState};
 pub use older::{OlderRecords, Waits};
 use places::Places;
 pub use places::{Opened, Opening};
 use rules::{GroupRules, Start};
 use sessions::ShareSessions;
+use shared::WRITE_OVERDUE;
 pub use shared::{Fetched, Shared, Turn, Wish, told_in_fetch};
 
 /// Before what could not be written is written again.
@@ -78,6 +82,7 @@ impl Overview {
             waiting: self.counts.waiting,
             deliveries: self.counts.deliveries.into(),
             dead_letters: self.dead_letters,
+            pending_dead_letters: Some(self.counts.dying),
         }
     }
 }
@@ -135,6 +140,29 @@ impl Sharing {
             });
         }
         opening
+    }
+
+    /// Checks with their coordinators that the loaded ones of these share partitions are still current. The
+    /// session of a vanished member keeps one loaded while its group is moved or deleted; the check ends it,
+    /// so that the next [`Self::open`] loads the new state.
+    pub async fn revalidate(self: &Arc<Self>, keys: Vec<SharePartitionKey>) {
+        let now = self.clock.now().mono;
+        let writes = keys.into_iter().filter_map(|key| {
+            let shared = self.places.loaded(&key)?;
+            let written = shared.revalidate(now)?;
+            self.write(&shared);
+            Some(written)
+        });
+        let writes: Vec<_> = writes.collect();
+        if writes.is_empty() {
+            return;
+        }
+        tokio::select! {
+            biased;
+            _ = join_all(writes) => {}
+            // A partition whose write is overdue delivers nothing, and the others need not wait for it.
+            () = self.clock.sleep_until(now.plus(WRITE_OVERDUE)) => {}
+        }
     }
 
     async fn load(

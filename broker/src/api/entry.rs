@@ -15,6 +15,7 @@ use ottla_rights::{Admission, Asking, Completion, Topics};
 use super::handler::{
     Answer, ApiHandler, Dispatched, Meter, Outcome, Reply, RequestContext, ResponseOf, Route,
 };
+use super::meter::RecordBytes;
 use super::throttled::Throttled;
 use crate::net::response::{Bulk, ResponseFrame};
 
@@ -172,18 +173,18 @@ where
     let name = H::NAME;
     let charge = |bytes| meter.map_or(0, |meter| meter.charge(H::Request::KEY, bytes));
     let (mut response, bulk, millis) = match answer {
-        Answer::Message(response) => (response, Bulk::default(), charge(0)),
+        Answer::Message(response) => (response, Bulk::default(), charge(RecordBytes::Sent(0))),
         Answer::WithBulk(response, bulk) => {
-            let millis = charge(bulk.len());
+            let millis = charge(RecordBytes::Sent(bulk.len()));
             (response, bulk, millis)
         }
         Answer::Weighed(bytes, make) => {
-            let millis = charge(bytes);
+            let millis = charge(RecordBytes::UnlessThrottled(bytes));
             let (response, bulk) = make(millis);
             (response, bulk, millis)
         }
         Answer::Silent => {
-            charge(0);
+            charge(RecordBytes::Sent(0));
             return Outcome::Silent;
         }
         Answer::Disconnect(reason) => return Outcome::Disconnect(reason),

@@ -15,6 +15,18 @@ use crate::quotas::{millis, span};
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
 
+/// With the default quota windows, a ShareFetch response holds about one second of the client's quota.
+const SHARE_FETCH_FRACTION: u32 = 10;
+
+/// The size of the records in a response. It is charged to `consumer_byte_rate`, whichever API sends them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RecordBytes {
+    /// They are sent in any case.
+    Sent(usize),
+    /// A throttled client gets none of them (`Answer::Weighed`).
+    UnlessThrottled(usize),
+}
+
 /// Whether anything is counted: not where nobody has a quota, nor for brokers.
 pub(crate) fn counts(ctx: &RequestContext) -> bool {
     ctx.broker.is_none() && !ctx.services.metadata.image().security().quotas().is_empty()
@@ -66,7 +78,10 @@ impl Meter {
     }
 
     /// Charges the client; its connection pauses for the milliseconds that it is told.
-    pub(crate) fn charge(self, key: i16, answer_bytes: usize) -> i32 {
+    pub(crate) fn charge(self, key: i16, records: RecordBytes) -> i32 {
+        let (RecordBytes::Sent(answer_bytes) | RecordBytes::UnlessThrottled(answer_bytes)) =
+            records;
+        let reads = key == FETCH || answer_bytes > 0;
         let Self { ctx, busy, changes_ms } = self;
         let services = &ctx.services;
         let mono = services.clock.now().mono;
@@ -76,7 +91,7 @@ impl Meter {
         let mut ledger = services.quotas.by(image.security().quotas());
         let bandwidth = match key {
             PRODUCE => ledger.charge(QuotaKind::Produce, client, ctx.frame_bytes as f64, now),
-            FETCH => {
+            _ if reads => {
                 // One batch may be more than ten seconds' worth. Kafka never gives it out.
                 let is_first = ledger.is_unused(QuotaKind::Fetch, client, now);
                 let wait = ledger.charge(QuotaKind::Fetch, client, answer_bytes as f64, now);
@@ -87,8 +102,7 @@ impl Meter {
         let percent = busy.as_secs_f64() * 100.0;
         let time = span(ledger.charge(QuotaKind::Request, client, percent, now));
         let pause = span(bandwidth.max(changes_ms)).max(time.min(services.quotas.window()));
-        if key == FETCH && !pause.is_zero() {
-            // It gets none of it: `Answer::Weighed`.
+        if reads && matches!(records, RecordBytes::UnlessThrottled(_)) && !pause.is_zero() {
             ledger.refund(QuotaKind::Fetch, client, answer_bytes as f64, now);
         }
         drop(ledger);
@@ -114,4 +128,10 @@ pub(crate) fn fetch_bytes_max(ctx: &RequestContext, asked: u32) -> u32 {
     let ledger = ctx.services.quotas.by(quotas);
     let most = ledger.most(QuotaKind::Fetch, client(ctx));
     most.map_or(asked, |most| asked.min(most as u32))
+}
+
+/// The size limit of a ShareFetch response. It is smaller than that of Fetch to keep pauses short: a paused
+/// connection also holds back acknowledgements, while the locks of their records run out.
+pub(crate) fn share_fetch_bytes_max(ctx: &RequestContext, asked: u32) -> u32 {
+    asked.min((fetch_bytes_max(ctx, u32::MAX) / SHARE_FETCH_FRACTION).max(1))
 }

@@ -33,7 +33,7 @@ impl ApiHandler for ReadShareGroupStateSummary {
                 error_code: told.code,
                 error_message: told.message,
                 state_epoch: kept.map_or(0, |kept| kept.state_epoch),
-                leader_epoch: kept.map_or(0, |kept| kept.leader_epoch),
+                leader_epoch: kept.map_or(0, |kept| kept.leader_epoch.max(0)),
                 start_offset: kept.map_or(-1, |kept| kept.start),
                 delivery_complete_count: kept.map_or(-1, |kept| kept.done),
             }

@@ -37,7 +37,7 @@ impl ApiHandler for ShareAcknowledge {
                 // A session begins with a fetch.
                 return Err(ErrorCode::InvalidShareSessionEpoch);
             }
-            member.session(ctx, &[], &[])?;
+            member.session(ctx, &[], &[], false)?;
             Ok(member)
         });
         let member = match member {

@@ -6,13 +6,18 @@
 //! records than it says (KIP-1206), and keep some for longer, with a request that fetches none (KIP-1222).
 //! Differences from Apache Kafka: markers of transactions, and records of aborted ones where the group reads
 //! committed ones only, are passed over and given to nobody. A member whose own records fill a partition's
-//! locks is answered long before `max_wait_ms`, so that it can acknowledge them.
+//! locks is answered long before `max_wait_ms`, so that it can acknowledge them; so is one that holds a
+//! record while that or the next one is on its last delivery. Records are sent only if a Raft lease or a
+//! majority confirms the leader, the share coordinator is available, and the client is within its quota;
+//! otherwise they stay free and the delivery is not counted. A session with far more partitions than the
+//! cluster has gets SHARE_SESSION_LIMIT_REACHED.
 
 mod taking;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use kafka_protocol::messages::ShareFetchResponse as Fields;
 use kafka_protocol::messages::share_fetch_request::FetchTopic;
 use kafka_protocol::messages::share_fetch_response::{
@@ -28,7 +33,7 @@ use super::meter;
 use super::sharing::{Member, Outcomes, Said, addresses, leader_of};
 use super::wire;
 use crate::coordinators::sharing::sessions::{Begun, SessionPartition};
-use crate::coordinators::sharing::told_in_fetch;
+use crate::coordinators::sharing::{ConfirmedDelivery, Records, told_in_fetch};
 use crate::net::response::Bulk;
 use taking::{Found, is_something};
 
@@ -41,18 +46,37 @@ impl ApiHandler for ShareFetch {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
 
     fn handle(ctx: &RequestContext, request: ShareFetchRequest) -> Reply<ShareFetchResponse> {
-        match Fetching::begin(ctx, request) {
+        let wait = Duration::from_millis(u64::try_from(request.fields.max_wait_ms).unwrap_or(0));
+        let deadline = ctx.now.mono.plus(wait);
+        match Fetching::begin(ctx, request, deadline) {
             Ok((fetching, said)) => Reply::Staged(Box::pin(fetching.run(said))),
+            // Java's consumer retries at once, so the response is delayed, as Kafka does.
+            Err(code @ ErrorCode::ShareSessionLimitReached) => {
+                let timer = ctx.services.clock.sleep_until(deadline);
+                let mut stopping = ctx.services.stopping.clone();
+                Reply::staged(async move {
+                    tokio::select! {
+                        biased;
+                        () = stopping.stopped() => {}
+                        () = timer => {}
+                    }
+                    refused(code)
+                })
+            }
             Err(code) => Reply::message(refused(code)),
         }
     }
 }
+
+/// What one partition has for the response.
+type Confirmed = (SessionPartition, Result<Option<ConfirmedDelivery>, ErrorCode>);
 
 /// A fetch under way.
 struct Fetching {
     ctx: RequestContext,
     member: Member,
     partitions: Vec<SessionPartition>,
+    to_revalidate: Vec<SessionPartition>,
     want: Want,
     bytes_max: u32,
     bytes_min: u64,
@@ -63,6 +87,7 @@ impl Fetching {
     fn begin(
         ctx: &RequestContext,
         request: ShareFetchRequest,
+        deadline: MonoTime,
     ) -> Result<(Self, Vec<Said>), ErrorCode> {
         let ShareFetchRequest { fields, acquire_mode, renews } = request;
         let group = fields.group_id.as_ref().map(|id| &id.0);
@@ -77,24 +102,25 @@ impl Fetching {
         if (member.begins() && !said.is_empty()) || (renews && fetches) {
             return Err(ErrorCode::InvalidRequest);
         }
-        let partitions = match member.session(ctx, &added, &forgotten)? {
-            Begun::Open { partitions, .. } if !renews => partitions,
-            Begun::Open { .. } | Begun::Ended => Vec::new(),
+        let (partitions, to_revalidate) = match member.session(ctx, &added, &forgotten, !renews)? {
+            Begun::Open { partitions, to_revalidate, .. } if !renews => (partitions, to_revalidate),
+            Begun::Open { .. } | Begun::Ended => (Vec::new(), Vec::new()),
         };
-        let wait = u64::try_from(fields.max_wait_ms).unwrap_or(0);
-        let bytes_max = u32::try_from(fields.max_bytes).unwrap_or(0);
+        let bytes_max =
+            u32::try_from(fields.max_bytes).unwrap_or(0).min(ctx.services.edge.fetch_bytes_max);
         let fetching = Self {
             ctx: ctx.clone(),
             member,
             partitions,
+            to_revalidate,
             want: Want {
                 records_max: i64::from(fields.max_records).max(1),
                 batch_size: i64::from(fields.batch_size).max(1),
                 strictly: acquire_mode == 1,
             },
-            bytes_max: bytes_max.min(ctx.services.edge.fetch_bytes_max),
+            bytes_max: meter::share_fetch_bytes_max(ctx, bytes_max),
             bytes_min: u64::try_from(fields.min_bytes).unwrap_or(0),
-            deadline: ctx.now.mono.plus(std::time::Duration::from_millis(wait)),
+            deadline,
         };
         Ok((fetching, said))
     }
@@ -103,12 +129,17 @@ impl Fetching {
         let (outcomes, found) = if self.partitions.is_empty() {
             (self.member.acknowledge(&self.ctx, said).await, Vec::new())
         } else if said.is_empty() {
+            self.revalidate().await;
             (Outcomes::new(), self.fetch(true).await)
         } else {
             // Old records are let go of first, though the answer waits for both. Whoever has said something
             // does not wait for records.
             let acknowledging = self.member.acknowledge(&self.ctx, said);
-            let (outcomes, found) = join(acknowledging, self.fetch(false)).await;
+            let fetching = async {
+                self.revalidate().await;
+                self.fetch(false).await
+            };
+            let (outcomes, found) = join(acknowledging, fetching).await;
             // Its own may have filled the partition's locks until now: asking again would be a round trip
             // more for each large batch.
             let has_some = found.iter().any(is_something);
@@ -117,15 +148,36 @@ impl Fetching {
         if self.member.ends() {
             self.member.part(&self.ctx);
         }
-        self.respond(outcomes, found)
+        let found = join_all(found.into_iter().map(confirm)).await;
+        if !meter::counts(&self.ctx) {
+            let (response, bulk) = self.respond(outcomes, found);
+            return Answer::WithBulk(response, bulk);
+        }
+        let deliveries = found.iter().filter_map(|(_, found)| found.as_ref().ok()?.as_ref());
+        let bytes = deliveries.map(ConfirmedDelivery::bytes).sum();
+        let respond = move |throttle_ms| {
+            let mut found = found;
+            // A throttled member gets no records: their locks could expire during its pause.
+            found.retain(|(_, found)| throttle_ms == 0 || found.is_err());
+            self.respond(outcomes, found)
+        };
+        Answer::Weighed(bytes, Box::new(respond))
     }
 
-    fn respond(self, mut outcomes: Outcomes, found: Vec<Found>) -> Answer<ShareFetchResponse> {
+    async fn revalidate(&self) {
+        let keys = self.to_revalidate.iter().map(|of| self.member.key(*of)).collect();
+        self.ctx.services.sharing.revalidate(keys).await;
+    }
+
+    fn respond(self, mut outcomes: Outcomes, found: Vec<Confirmed>) -> (ShareFetchResponse, Bulk) {
         let mut bulk = Bulk::default();
         let (mut response, mut nodes) = (Fields::default(), BTreeSet::new());
         let mut topics: BTreeMap<Uuid, Vec<PartitionData>> = BTreeMap::new();
-        let lock = self.ctx.services.sharing.rules(&self.member.group).limits.lock;
-        response.acquisition_lock_timeout_ms = i32::try_from(lock.as_millis()).unwrap_or(i32::MAX);
+        let limits = self.ctx.services.sharing.rules(&self.member.group).limits;
+        let now = self.ctx.services.clock.now().mono;
+        let send = |delivery: ConfirmedDelivery| delivery.send(now, &limits);
+        response.acquisition_lock_timeout_ms =
+            i32::try_from(limits.lock.as_millis()).unwrap_or(i32::MAX);
         let mut put = |of: SessionPartition, mut data: PartitionData, code: ErrorCode| {
             data.partition_index = of.1;
             if let Some((leader, epoch)) = leader_of(&self.ctx, of, code) {
@@ -138,25 +190,11 @@ impl Fetching {
         for (partition, fetched) in found {
             let said = outcomes.remove(&partition);
             let data = acknowledged(said);
-            match fetched {
+            match fetched.map(|delivery| delivery.map(send).unwrap_or_default()) {
                 Ok(fetched) if fetched.acquired.is_empty() && said.is_none() => {}
                 Ok(fetched) => {
-                    let acquired = fetched.acquired.iter().map(|of| {
-                        AcquiredRecords::default()
-                            .with_first_offset(of.first)
-                            .with_last_offset(of.last)
-                            .with_delivery_count(of.deliveries)
-                    });
-                    let data = data.with_acquired_records(acquired.collect());
-                    let records = match fetched.slices.is_empty() {
-                        true => bytes::Bytes::new(),
-                        false => bulk.keep(fetched.slices, fetched.home),
-                    };
-                    put(
-                        partition,
-                        data.with_records(Some(records)),
-                        said.unwrap_or(ErrorCode::None),
-                    );
+                    let data = with_records(data, fetched, &mut bulk);
+                    put(partition, data, said.unwrap_or(ErrorCode::None));
                 }
                 Err(code) => {
                     let code = told_in_fetch(code);
@@ -180,13 +218,32 @@ impl Fetching {
                 .with_rack(broker.rack.as_deref().map(wire::text))
         });
         response.node_endpoints = brokers.collect();
-        let response = ShareFetchResponse(response);
-        if !meter::counts(&self.ctx) {
-            return Answer::WithBulk(response, bulk);
-        }
-        // The records are the member's already: a client over its quota is only told to pause.
-        Answer::Weighed(bulk.len(), Box::new(move |_millis| (response, bulk)))
+        (ShareFetchResponse(response), bulk)
     }
+}
+
+async fn confirm((partition, found): Found) -> Confirmed {
+    let confirmed = match found {
+        Ok(Some(delivery)) => delivery.confirm().await.map(Some),
+        Ok(None) => Ok(None),
+        Err(code) => Err(code),
+    };
+    (partition, confirmed)
+}
+
+fn with_records(data: PartitionData, records: Records, bulk: &mut Bulk) -> PartitionData {
+    let acquired = records.acquired.iter().map(|of| {
+        AcquiredRecords::default()
+            .with_first_offset(of.first)
+            .with_last_offset(of.last)
+            .with_delivery_count(of.deliveries)
+    });
+    let data = data.with_acquired_records(acquired.collect());
+    let batches = match records.slices.is_empty() {
+        true => bytes::Bytes::new(),
+        false => bulk.keep(records.slices, records.home),
+    };
+    data.with_records(Some(batches))
 }
 
 /// Begins the answer for a partition with what became of acknowledgements there.

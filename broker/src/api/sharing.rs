@@ -77,14 +77,19 @@ impl Member {
         ctx: &RequestContext,
         added: &[SessionPartition],
         forgotten: &[SessionPartition],
+        fetches: bool,
     ) -> Result<Begun, ErrorCode> {
         let request = SessionRequest {
             group: Arc::clone(&self.group),
             member: Arc::clone(&self.id),
             epoch: self.epoch,
             connection: ctx.connection.id,
+            fetches_at: fetches.then_some(ctx.now.mono),
         };
-        let begun = ctx.services.sharing.sessions.begin(&request, added, forgotten);
+        let cluster_partitions =
+            || ctx.services.metadata.image().topics().map(|topic| topic.partitions.len()).sum();
+        let begun =
+            ctx.services.sharing.sessions.begin(&request, added, forgotten, cluster_partitions);
         if matches!(begun, Ok(Begun::Open { anew: true, .. })) {
             // What it had before is unknown to it.
             ctx.services.sharing.part_with(&self.group, &self.id);

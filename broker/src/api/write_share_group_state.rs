@@ -1,7 +1,9 @@
 //! WriteShareGroupState (key 85), versions 0-1.
 //!
 //! Behaviour: the leader of a partition has written what members of a group did with its records. From v1 on
-//! it says how many behind the start are done (KIP-1226). Differences from Apache Kafka: none intended.
+//! it says how many behind the start are done (KIP-1226). Differences from Apache Kafka: a write with
+//! a higher state epoch gets FENCED_STATE_EPOCH too, as does one to a state that no leader has read: both
+//! come from the leader of a deleted group of the same name.
 
 use kafka_protocol::messages::WriteShareGroupStateResponse as Fields;
 use kafka_protocol::messages::write_share_group_state_response::{

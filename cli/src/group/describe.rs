@@ -50,6 +50,7 @@ const WORK: &[Column] = &[
     Column::number("WAITING", "waiting"),
     Column::number("DELIVERIES", "deliveries"),
     Column::number("DEAD-LETTERS", "dead_letters"),
+    Column::number("PENDING-DEAD-LETTERS", "pending_dead_letters"),
 ];
 
 const TASKS: &[Column] = &[
@@ -98,6 +99,8 @@ struct WorkItem {
     deliveries: i64,
     /// Written since the partition's leader leads.
     dead_letters: i64,
+    /// Records that wait to be written to the dead letter topic.
+    pending_dead_letters: Option<i64>,
 }
 
 #[derive(Serialize, Debug)]
@@ -209,6 +212,7 @@ fn item(offsets: &GroupOffsets) -> Item {
         waiting: of.waiting,
         deliveries: of.deliveries,
         dead_letters: of.dead_letters,
+        pending_dead_letters: of.pending_dead_letters,
     });
     Item {
         group: view.id.clone(),

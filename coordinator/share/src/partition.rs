@@ -13,6 +13,7 @@
 //! ```
 
 mod acknowledging;
+mod delivering;
 mod writing;
 
 use std::borrow::Borrow;
@@ -44,6 +45,13 @@ pub struct Limits {
     pub lock: Duration,
     /// Whether what nobody accepts goes to a dead letter topic.
     pub dead_letters: bool,
+}
+
+impl Limits {
+    /// Whether a record that was delivered so often has only one delivery left.
+    const fn is_last_delivery_next(&self, deliveries: i16) -> bool {
+        deliveries > 0 && deliveries.saturating_add(1) >= self.deliveries_max
+    }
 }
 
 /// How much a member takes at once.
@@ -80,6 +88,8 @@ struct Hold {
     until: MonoTime,
     /// With this one.
     deliveries: i16,
+    /// False until the response with the record is sent: see [`SharePartition::deliver`].
+    is_delivered: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -135,7 +145,9 @@ impl From<Settled> for State {
 impl Hold {
     /// What becomes of the record where the member has not accepted it.
     const fn given_back(&self, limits: &Limits) -> Settled {
-        if self.deliveries < limits.deliveries_max {
+        if !self.is_delivered {
+            Settled::Free { deliveries: self.deliveries - 1 }
+        } else if self.deliveries < limits.deliveries_max {
             Settled::Free { deliveries: self.deliveries }
         } else {
             self.given_up(limits)
@@ -246,13 +258,10 @@ impl SharePartition {
     /// fill the locks it would wait for itself: it waits for a quarter of the time that it has had them.
     #[must_use]
     pub fn patience(&self, now: MonoTime, member: &str, limits: &Limits) -> Option<Duration> {
-        if self.next_free(limits).is_some() {
+        if self.next_free(limits).is_some() && !self.must_acknowledge_first(member, limits) {
             return None;
         }
-        let ends = self.states.iter().filter_map(|(_, _, of)| match of {
-            State::Locked(hold) if *hold.member == *member => Some(hold.until),
-            _ => None,
-        });
+        let ends = self.holds_of(member).map(|hold| hold.until);
         let had = limits.lock.saturating_sub(ends.max()?.since(now));
         Some((had / 4).max(PATIENCE_MIN))
     }
@@ -270,7 +279,8 @@ impl SharePartition {
         under_way < limits.locks_max && ranges < limits.locks_max.saturating_mul(RANGES_PER_LOCK)
     }
 
-    /// Gives a member records of these batches, which were read from the offset `from` on.
+    /// Gives a member records of these batches, which were read from the offset `from` on. The delivery
+    /// counts once the caller has called [`Self::deliver`].
     pub fn acquire(
         &mut self,
         now: MonoTime,
@@ -282,11 +292,17 @@ impl SharePartition {
         let mut acquired: Vec<Acquired> = Vec::new();
         let (mut left, mut under_way) = (want.records_max.max(1), self.under_way());
         let mut next = from;
+        if self.must_acknowledge_first(member, limits) {
+            return acquired;
+        }
+        let holds_others = self.holds_of(member).next().is_some();
         for batch in batches {
             let batch: &LogBatch = batch.borrow();
             if left <= 0 {
                 break;
             }
+            // Compaction has removed these records. That comes first: they may be what fills the locks.
+            under_way -= self.pass_over(next, batch.first - 1);
             if batch.last >= self.end {
                 // A batch that was looked at in part, by an earlier leader, holds what is free already.
                 if batch.first >= self.end && !self.has_room(under_way, limits) {
@@ -295,24 +311,12 @@ impl SharePartition {
                 under_way += batch.last + 1 - batch.first.max(self.end);
                 self.reach(batch);
             }
-            // Compaction has taken what stood here.
-            self.pass_over(next, batch.first - 1);
             next = batch.last + 1;
             if !batch.is_for_members {
-                self.pass_over(batch.first, batch.last);
+                under_way -= self.pass_over(batch.first, batch.last);
                 continue;
             }
-            let free = self.states.within(batch.first, batch.last);
-            let free: Vec<(i64, i64, i16)> = free
-                .filter_map(|(first, last, of)| match of {
-                    State::Free { deliveries } => Some((first, last, *deliveries)),
-                    State::Locked(hold) if Defect::LockTwice.is_active() => {
-                        Some((first, last, hold.deliveries))
-                    }
-                    _ => None,
-                })
-                .collect();
-            for (first, mut last, before) in free {
+            for (first, mut last, before) in self.free_in(batch) {
                 if left <= 0 && want.strictly {
                     break;
                 }
@@ -320,9 +324,9 @@ impl SharePartition {
                     last = last.min(first + left - 1);
                 }
                 // A record that its members may have failed by gets its last try alone.
-                let is_last_try = before > 0 && before.saturating_add(1) >= limits.deliveries_max;
+                let is_last_try = limits.is_last_delivery_next(before);
                 if is_last_try {
-                    if !acquired.is_empty() {
+                    if holds_others || !acquired.is_empty() {
                         return acquired;
                     }
                     last = first;
@@ -330,7 +334,8 @@ impl SharePartition {
                 left -= last - first + 1;
                 let deliveries = before.saturating_add(1);
                 let until = now.plus(limits.lock);
-                let hold = Hold { member: Arc::clone(member), until, deliveries };
+                let hold =
+                    Hold { member: Arc::clone(member), until, deliveries, is_delivered: false };
                 self.states.set(first, last, State::Locked(hold));
                 tell(&mut acquired, Acquired { first, last, deliveries }, want.batch_size);
                 if is_last_try {
@@ -341,27 +346,43 @@ impl SharePartition {
         acquired
     }
 
+    /// The free ranges of a batch, with their delivery counts.
+    fn free_in(&self, batch: &LogBatch) -> Vec<(i64, i64, i16)> {
+        let states = self.states.within(batch.first, batch.last);
+        let free = states.filter_map(|(first, last, of)| match of {
+            State::Free { deliveries } => Some((first, last, *deliveries)),
+            State::Locked(hold) if Defect::LockTwice.is_active() => {
+                Some((first, last, hold.deliveries))
+            }
+            _ => None,
+        });
+        free.collect()
+    }
+
     /// Takes a batch of the log in that lies behind all others. Between batches there is nothing.
     fn reach(&mut self, batch: &LogBatch) {
         let first = batch.first.max(self.end);
         self.states.set(self.end, first - 1, State::Done(NOTHING));
         self.states.set(first, batch.last, State::Free { deliveries: 0 });
         self.end = batch.last + 1;
-    }
-
-    /// Nobody gets the free records of a range, and nothing is lost by it.
-    fn pass_over(&mut self, first: i64, last: i64) {
-        if first > last {
-            return;
-        }
-        let is_free = |of: &State| matches!(of, State::Free { .. });
-        for (first, last) in self.ranges(first, last, is_free) {
-            self.put(first, last, State::Done(NOTHING));
-        }
         self.advance();
     }
 
-    /// The log begins here now: what nobody has of the records before is gone.
+    /// Nobody gets the free records of a range, and nothing is lost by it. Returns how many there were.
+    fn pass_over(&mut self, first: i64, last: i64) -> i64 {
+        if first > last {
+            return 0;
+        }
+        let free = self.ranges(first, last, |of| matches!(of, State::Free { .. }));
+        for (first, last) in &free {
+            self.put(*first, *last, State::Done(NOTHING));
+        }
+        self.advance();
+        free.iter().map(|(first, last)| last - first + 1).sum()
+    }
+
+    /// The log begins here now: what nobody has of the records before is gone. Records that wait
+    /// for their dead letter still get it, without a copy.
     pub fn log_starts_at(&mut self, offset: i64) {
         if offset <= self.start {
             return;
@@ -371,11 +392,7 @@ impl SharePartition {
             self.end = offset;
             self.start_changed = true;
         }
-        let is_open = |of: &State| matches!(of, State::Free { .. } | State::Dying { .. });
-        for (first, last) in self.ranges(self.start, offset - 1, is_open) {
-            self.put(first, last, State::Done(NOTHING));
-        }
-        self.advance();
+        self.pass_over(self.start, offset - 1);
     }
 
     /// Takes records back whose lock has ended. True if there were some.

@@ -48,7 +48,7 @@ pub struct Kept {
     pub snapshot_epoch: i32,
     /// Grows when the group begins anew elsewhere.
     pub state_epoch: i32,
-    /// Of the leader that wrote last.
+    /// Of the leader that wrote last; [`UNKNOWN`] until a leader has read the state.
     pub leader_epoch: i32,
     /// -1 where the group has not begun.
     pub start: i64,
@@ -212,7 +212,10 @@ impl StateShard {
             Input::Read { token, key, leader_epoch } => {
                 (token, self.read(now, &key, leader_epoch, effects))
             }
-            Input::Write { token, key, write } => (token, self.write(now, &key, write, effects)),
+            Input::Write { token, key, write } => {
+                let checked = self.check_was_read(&key);
+                (token, checked.and_then(|()| self.write(now, &key, write, effects)))
+            }
             Input::Summarize { token, key } => {
                 (token, Ok(self.kept.get(&key).map(|of| of.kept.clone())))
             }
@@ -264,7 +267,7 @@ impl StateShard {
         let kept = Kept {
             snapshot_epoch: before.map_or(0, |before| before.snapshot_epoch.wrapping_add(1)),
             state_epoch,
-            leader_epoch: before.map_or(0, |before| before.leader_epoch),
+            leader_epoch: before.map_or(UNKNOWN, |before| before.leader_epoch),
             start,
             done: if start >= 0 { 0 } else { UNKNOWN },
             created: now.wall,
@@ -298,6 +301,13 @@ impl StateShard {
         Ok(Some(tracked.kept.clone()))
     }
 
+    /// A leader reads a state before it writes to it. One that has not read this state holds that of a
+    /// deleted group of the same name, whose state epoch may well be the same.
+    fn check_was_read(&self, key: &SharePartitionKey) -> Result<(), StateError> {
+        let is_unread = self.kept.get(key).is_some_and(|of| of.kept.leader_epoch == UNKNOWN);
+        if is_unread { Err(StateError::FencedStateEpoch) } else { Ok(()) }
+    }
+
     fn write(
         &mut self,
         now: Now,
@@ -309,7 +319,7 @@ impl StateShard {
         if tracked.kept.leader_epoch > write.leader_epoch {
             return Err(StateError::FencedLeaderEpoch);
         }
-        if tracked.kept.state_epoch > write.state_epoch {
+        if tracked.kept.state_epoch != write.state_epoch {
             return Err(StateError::FencedStateEpoch);
         }
         tracked.kept.merge(&write);

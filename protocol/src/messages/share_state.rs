@@ -99,6 +99,8 @@ pub struct ShareWork {
     pub deliveries: i64,
     /// Records that this leader has written to the dead letter topic.
     pub dead_letters: i64,
+    /// Records that wait to be written there; `None` from brokers of earlier releases.
+    pub pending_dead_letters: Option<i64>,
 }
 
 impl ShareWork {
@@ -108,7 +110,8 @@ impl ShareWork {
     /// Puts it beside the fields of a partition.
     pub fn tell(self, partition: &mut DescribeShareGroupOffsetsResponsePartition) {
         let numbers = [self.locked, self.waiting, self.deliveries, self.dead_letters];
-        let bytes: Vec<u8> = numbers.iter().flat_map(|number| number.to_be_bytes()).collect();
+        let numbers = numbers.into_iter().chain(self.pending_dead_letters);
+        let bytes: Vec<u8> = numbers.flat_map(i64::to_be_bytes).collect();
         partition.unknown_tagged_fields.insert(Self::TAG, bytes.into());
     }
 
@@ -118,8 +121,8 @@ impl ShareWork {
         let bytes = partition.unknown_tagged_fields.get(&Self::TAG)?;
         let mut numbers = bytes.chunks_exact(8).filter_map(|of| of.try_into().ok());
         let mut next = || numbers.next().map(i64::from_be_bytes);
-        let (locked, waiting) = (next()?, next()?);
-        Some(Self { locked, waiting, deliveries: next()?, dead_letters: next()? })
+        let (locked, waiting, deliveries, dead_letters) = (next()?, next()?, next()?, next()?);
+        Some(Self { locked, waiting, deliveries, dead_letters, pending_dead_letters: next() })
     }
 }
 
@@ -427,9 +430,17 @@ mod tests {
         assert_eq!(read.expect("sound"), summaries);
         let mut partition =
             DescribeShareGroupOffsetsResponsePartition::default().with_start_offset(4);
-        let work = ShareWork { locked: 1, waiting: 2, deliveries: 3, dead_letters: 4 };
-        work.tell(&mut partition);
-        assert_eq!(ShareWork::of(&partition), Some(work));
+        for pending_dead_letters in [None, Some(5)] {
+            let work = ShareWork {
+                locked: 1,
+                waiting: 2,
+                deliveries: 3,
+                dead_letters: 4,
+                pending_dead_letters,
+            };
+            work.tell(&mut partition);
+            assert_eq!(ShareWork::of(&partition), Some(work));
+        }
         let topic = DescribeShareGroupOffsetsResponseTopic::default()
             .with_partitions(vec![partition.clone(), partition]);
         let group = DescribeShareGroupOffsetsResponseGroup::default().with_topics(vec![topic]);

@@ -2,35 +2,35 @@
 //!
 //! Owns: whether the topic may be used, what is written there, and trying again. Never: decides that a record
 //! is given up. Invariant: a record is done with once its letter is written. Where the group's topic cannot
-//! be used, which no time heals, the log says so, and the records are let go of as without one.
+//! be used, which no time heals, the log says so, and the records are let go of as without one. The same
+//! holds for a single dead letter that the topic refuses in every form.
 
-use std::collections::BTreeMap;
+mod originals;
+mod retry;
+
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, TopicName as WireName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::metadata::{ConfigResource, TopicImage};
-use ottla_platform::error::KafkaError;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::{NodeId, Offset, PartitionId, Timestamp};
-use ottla_protocol::records::{BatchBuilder, BatchIter, Codec, NewRecord};
-use ottla_replication::partition::{Isolation, Partition, PartitionError, ReadPlan};
-use ottla_share::partition::Acquired;
-use ottla_storage::{MinOneBatch, ReadError};
+use ottla_protocol::model::{NodeId, PartitionId, Timestamp};
+use ottla_protocol::records::{BatchBuilder, Codec, NewRecord};
 
 use super::rules::{DeadLetters, GroupRules};
+use super::shared::PendingLetter;
 use super::{Shared, Sharing};
+use originals::Originals;
+use retry::{Attempt, Refusal};
 
-/// Letters in one batch, and what a batch with copies may take about.
-const LETTERS_MAX: i64 = 500;
-const BYTES_MAX: usize = 512 * 1024;
+/// Letters in one batch.
+const LETTERS_MAX: usize = 500;
 /// The last version of Produce that names topics.
 const PRODUCE: i16 = 12;
 const WRITTEN_WITHIN: Duration = Duration::from_secs(30);
-/// For what only the second tier has.
-const READ_WITHIN: Duration = Duration::from_secs(30);
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
@@ -42,28 +42,25 @@ enum Unwritten {
     Yet(String),
     /// Somebody has to change settings.
     Ever(String),
-    /// Fewer at once may do better, or letters without copies.
-    TooLarge(String),
+    /// The topic refuses the contents of the batch.
+    Refused(Refusal, String),
 }
 
 impl Sharing {
     /// Writes what is dying, until nothing is.
     pub(super) async fn bury(self: Arc<Self>, shared: Arc<Shared>) {
         let mut pause = FIRST_PAUSE;
-        while let Some(of) = shared.next_dying() {
+        while let Some(pending) = shared.next_dying(LETTERS_MAX) {
             let rules = self.rules(&shared.key().group);
             let written = match &rules.dead_letters {
-                Some(to) => self.write_letters(&shared, of, to, &rules).await,
+                Some(to) => self.write_letters(&shared, &pending, to, &rules).await,
                 None => Err(Unwritten::Ever("the group has no dead letter topic any more".into())),
             };
             let (group, partition) = (&shared.key().group, shared.partition().name());
-            let (last, is_written) = match written {
-                Ok(last) => (last, true),
-                Err(Unwritten::Ever(reason) | Unwritten::TooLarge(reason)) => {
-                    tracing::error!(%group, %partition, first = of.first, last = of.last, %reason,
-                        "records that nobody accepts are let go of");
-                    (of.last, false)
-                }
+            let (count, failure) = match written {
+                Ok(count) => (count, None),
+                Err(Unwritten::Ever(reason)) => (pending.len(), Some(reason)),
+                Err(Unwritten::Refused(_, reason)) => (1, Some(reason)),
                 Err(Unwritten::Yet(reason)) => {
                     tracing::warn!(%group, %partition, %reason, "dead letters wait");
                     self.clock.sleep_until(self.clock.now().mono.plus(pause)).await;
@@ -71,50 +68,58 @@ impl Sharing {
                     continue;
                 }
             };
+            let done = &pending[..count];
+            if let (Some(reason), Some(first), Some(last)) = (&failure, done.first(), done.last()) {
+                tracing::error!(%group, %partition, first = first.offset, last = last.offset,
+                    count, %reason, "records are dropped without a dead letter");
+            }
             pause = FIRST_PAUSE;
-            shared.buried(of.first, last, is_written);
+            shared.buried(done, failure.is_none());
             self.write(&shared);
         }
     }
 
-    /// Writes letters for the first of these records, as many as the topic takes at once; gives the last of
-    /// them. A letter without its record is better than none.
+    /// Writes the first of these dead letters in one batch, and returns how many. [`Unwritten::Refused`] is
+    /// about the first one alone.
     async fn write_letters(
         &self,
         shared: &Shared,
-        of: Acquired,
+        pending: &[PendingLetter],
         to: &DeadLetters,
         rules: &GroupRules,
-    ) -> Result<i64, Unwritten> {
-        let alone = Acquired { last: of.first, ..of };
-        let bare = DeadLetters { copies: false, ..to.clone() };
-        let mut written = self.write_batch(shared, of, to, rules).await;
-        for (of, to) in [(alone, to), (alone, &bare)] {
-            if matches!(written, Err(Unwritten::TooLarge(_))) {
-                written = self.write_batch(shared, of, to, rules).await;
+    ) -> Result<usize, Unwritten> {
+        let destination = self.grave(shared, to).await?;
+        let mut originals = Originals::default();
+        if to.copies {
+            let offsets: Vec<i64> = pending.iter().map(|letter| letter.offset).collect();
+            originals = Originals::read(self, shared.partition(), &offsets)
+                .await
+                .map_err(Unwritten::Yet)?;
+        }
+        let count =
+            pending.partition_point(|of| originals.full_at.is_none_or(|end| of.offset < end));
+        let mut attempt = Attempt::first(count, to.copies);
+        loop {
+            let now = self.clock.now().wall;
+            let written = match letters(shared, pending, &originals, attempt, rules, now) {
+                Ok(batch) => self.produce(to, destination, batch).await,
+                Err(unwritten) => Err(unwritten),
+            };
+            match written {
+                Err(Unwritten::Refused(refusal, reason)) => {
+                    attempt = attempt.after(refusal).ok_or(Unwritten::Refused(refusal, reason))?;
+                }
+                written => return written.map(|()| attempt.count),
             }
         }
-        written
     }
 
-    async fn write_batch(
+    async fn produce(
         &self,
-        shared: &Shared,
-        of: Acquired,
         to: &DeadLetters,
-        rules: &GroupRules,
-    ) -> Result<i64, Unwritten> {
-        let (leader, index) = self.grave(shared, to).await?;
-        let mut last = of.last.min(of.first.saturating_add(LETTERS_MAX - 1));
-        let mut copies = Copies::new();
-        if to.copies {
-            let originals = originals(self, shared.partition(), of.first, last).await;
-            copies = originals.map_err(Unwritten::Yet)?;
-            // What was not read comes with the next batch.
-            last = copies.last_key_value().map_or(last, |(offset, _)| last.min(*offset));
-        }
-        let of = Acquired { last, ..of };
-        let records = letters(shared, of, &copies, rules, self.clock.now().wall)?;
+        (leader, index): (NodeId, i32),
+        records: Bytes,
+    ) -> Result<(), Unwritten> {
         let data = PartitionProduceData::default().with_index(index).with_records(Some(records));
         let topic = TopicProduceData::default()
             .with_name(WireName(StrBytes::from_string(to.topic.to_string())))
@@ -128,12 +133,14 @@ impl Sharing {
         let written = answer.responses.first().and_then(|topic| topic.partition_responses.first());
         let code =
             written.map_or(ErrorCode::UnknownServerError, |of| ErrorCode::from_code(of.error_code));
+        let reason = format!("{}: {code}", to.topic);
         match code {
-            ErrorCode::None => Ok(last),
+            ErrorCode::None => Ok(()),
             ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => {
-                Err(Unwritten::TooLarge(format!("{}: {code}", to.topic)))
+                Err(Unwritten::Refused(Refusal::TooLarge, reason))
             }
-            code => Err(Unwritten::Yet(format!("{}: {code}", to.topic))),
+            ErrorCode::InvalidRecord => Err(Unwritten::Refused(Refusal::InvalidRecord, reason)),
+            _ => Err(Unwritten::Yet(reason)),
         }
     }
 
@@ -146,6 +153,10 @@ impl Sharing {
         if name.starts_with("__") || !name.starts_with(&config.prefix) {
             let prefix = &config.prefix;
             return Err(Unwritten::Ever(format!("{name} does not begin with `{prefix}`")));
+        }
+        if to.is_broker_default && *name == shared.partition().name().topic {
+            // A group that reads the common dead letter topic would get its own dead letters for ever.
+            return Err(Unwritten::Ever(format!("{name} is the topic that the records come from")));
         }
         if self.leaders.image().topic(name).is_none() {
             if !config.auto_create {
@@ -183,23 +194,25 @@ fn index(topic: &TopicImage, partition: i32) -> i32 {
 /// One batch of letters.
 fn letters(
     shared: &Shared,
-    of: Acquired,
-    copies: &Copies,
+    pending: &[PendingLetter],
+    originals: &Originals,
+    attempt: Attempt,
     rules: &GroupRules,
     now: Timestamp,
-) -> Result<bytes::Bytes, Unwritten> {
-    let failed = |error: &dyn std::fmt::Display| Unwritten::Yet(error.to_string());
+) -> Result<Bytes, Unwritten> {
+    let failed =
+        |error: &dyn std::fmt::Display| Unwritten::Refused(Refusal::TooLarge, error.to_string());
     let (key, name) = (shared.key(), shared.partition().name());
-    let (partition, deliveries) = (key.partition.to_string(), of.deliveries.to_string());
-    let why = if of.deliveries >= rules.limits.deliveries_max {
-        "No member accepted the record in as many deliveries as it may have."
-    } else {
-        "A member rejected the record."
-    };
+    let partition = key.partition.to_string();
     let mut builder = BatchBuilder::new(Codec::None.into());
-    for offset in of.first..=of.last {
-        let at = offset.to_string();
-        let copy = copies.get(&offset);
+    for of in &pending[..attempt.count] {
+        let (at, deliveries) = (of.offset.to_string(), of.deliveries.to_string());
+        let why = if of.deliveries >= rules.limits.deliveries_max {
+            "No member accepted the record in as many deliveries as it may have."
+        } else {
+            "A member rejected the record."
+        };
+        let copy = originals.records.get(&of.offset).filter(|_| attempt.copies);
         let mut headers: Vec<(&str, Option<&[u8]>)> = copy
             .iter()
             .flat_map(|copy| &copy.headers)
@@ -213,96 +226,16 @@ fn letters(
             ("__dlq.errors.delivery.count", Some(deliveries.as_bytes())),
             ("__dlq.errors.message", Some(why.as_bytes())),
         ]);
+        let added_key = attempt.adds_keys.then(|| format!("{}:{partition}:{at}", name.topic));
         let letter = NewRecord {
             timestamp: now,
-            key: copy.and_then(|copy| copy.key.as_deref()),
+            key: copy
+                .and_then(|copy| copy.key.as_deref())
+                .or_else(|| added_key.as_deref().map(str::as_bytes)),
             value: copy.and_then(|copy| copy.value.as_deref()),
             headers: &headers,
         };
         builder.push(letter).map_err(|error| failed(&error))?;
     }
     builder.build().map_err(|error| failed(&error))
-}
-
-/// What a record says.
-struct Original {
-    key: Option<Vec<u8>>,
-    value: Option<Vec<u8>>,
-    headers: Vec<(String, Option<Vec<u8>>)>,
-}
-
-type Copies = BTreeMap<i64, Original>;
-
-impl Original {
-    fn size(&self) -> usize {
-        let size = |of: Option<&[u8]>| of.map_or(0, <[u8]>::len);
-        let headers = self.headers.iter().map(|(name, value)| name.len() + size(value.as_deref()));
-        size(self.key.as_deref()) + size(self.value.as_deref()) + headers.sum::<usize>()
-    }
-}
-
-/// The records from one offset to another that are still there, about as many as a batch takes.
-async fn originals(
-    sharing: &Sharing,
-    partition: &Arc<Partition>,
-    first: i64,
-    last: i64,
-) -> Result<Copies, String> {
-    let (mut copies, mut bytes, mut next) = (Copies::new(), 0, first);
-    while next <= last && bytes < BYTES_MAX {
-        let plan = ReadPlan {
-            from: Offset(next),
-            bytes_max: 0,
-            isolation: Isolation::ReadUncommitted,
-            min_one: MinOneBatch::Yes,
-        };
-        let read = match partition.read(plan) {
-            Err(PartitionError::Read(ReadError::Remote { .. })) => {
-                let until = sharing.clock.now().mono.plus(READ_WITHIN);
-                let read = sharing.older.read(partition, plan, until).await;
-                let read = read.map_err(|code| code.to_string())?;
-                if read.read.is_empty() {
-                    return Err("the second tier does not answer".to_owned());
-                }
-                read
-            }
-            Ok(read) => read,
-            // The disk may come back.
-            Err(error) if error.code() == ErrorCode::KafkaStorageError => {
-                return Err(error.to_string());
-            }
-            // Records that the log has let go of, or that went with it, have letters without a copy.
-            Err(_) => return Ok(copies),
-        };
-        if read.read.is_empty() {
-            return Ok(copies);
-        }
-        let batch = read.read.to_bytes().map_err(|error| error.to_string())?;
-        for batch in BatchIter::new(&batch) {
-            let batch = batch.map_err(|error| error.to_string())?;
-            let records = batch.records(usize::MAX).map_err(|error| error.to_string())?;
-            for record in &records {
-                let record = record.map_err(|error| error.to_string())?;
-                let offset = record.offset.get();
-                if !(next..=last).contains(&offset) {
-                    continue;
-                }
-                let header = |(name, value): (&[u8], Option<&[u8]>)| {
-                    (String::from_utf8_lossy(name).into_owned(), value.map(<[u8]>::to_vec))
-                };
-                let copy = Original {
-                    key: record.key.map(<[u8]>::to_vec),
-                    value: record.value.map(<[u8]>::to_vec),
-                    headers: record.headers().filter_map(Result::ok).map(header).collect(),
-                };
-                bytes += copy.size();
-                if bytes > BYTES_MAX && !copies.is_empty() {
-                    return Ok(copies);
-                }
-                copies.insert(offset, copy);
-            }
-        }
-        next = read.read.next_offset.get();
-    }
-    Ok(copies)
 }

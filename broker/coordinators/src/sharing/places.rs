@@ -46,6 +46,11 @@ impl Places {
         (opening, true)
     }
 
+    /// The share partition, if it is loaded.
+    pub(super) fn loaded(&self, key: &SharePartitionKey) -> Option<Arc<Shared>> {
+        self.0.lock().get(key)?.peek()?.as_ref().ok().map(Arc::clone)
+    }
+
     /// Everything that is loaded.
     pub(super) fn all(&self) -> Vec<Arc<Shared>> {
         let places = self.0.lock();

@@ -30,6 +30,8 @@ pub struct DeadLetters {
     pub topic: TopicName,
     /// With the record, and not only with what became of it.
     pub copies: bool,
+    /// The group has not named the topic itself.
+    pub is_broker_default: bool,
 }
 
 /// Where a group begins (`share.auto.offset.reset`).
@@ -96,7 +98,9 @@ impl GroupRules {
         let lock = i64::try_from(broker.lock.as_millis()).unwrap_or(i64::MAX);
         let lock = number("share.record.lock.duration.ms", lock);
         let deliveries = number("share.delivery.count.limit", i64::from(broker.deliveries_max));
-        let dead_letters = text("errors.deadletterqueue.topic.name").filter(|of| !of.is_empty());
+        let own_topic = text("errors.deadletterqueue.topic.name");
+        let dead_letters = own_topic.unwrap_or(&broker.dead_letters.default_topic);
+        let dead_letters = Some(dead_letters).filter(|of| !of.is_empty());
         Self {
             limits: Limits {
                 locks_max: number("share.partition.max.record.locks", broker.locks_max),
@@ -104,18 +108,20 @@ impl GroupRules {
                 lock: Duration::from_millis(lock.unsigned_abs()),
                 dead_letters: dead_letters.is_some(),
             },
-            isolation: match text("share.isolation.level") {
-                Some(level) if level.eq_ignore_ascii_case("read_committed") => {
-                    Isolation::ReadCommitted
-                }
+            isolation: match text("share.isolation.level").unwrap_or(&broker.isolation_level) {
+                level if level.eq_ignore_ascii_case("read_committed") => Isolation::ReadCommitted,
                 _ => Isolation::ReadUncommitted,
             },
-            renews: is("share.renew.acknowledge.enable", true),
+            renews: is("share.renew.acknowledge.enable", broker.renew_enabled),
             dead_letters: dead_letters.map(|topic| DeadLetters {
                 topic: Arc::from(topic),
-                copies: is("errors.deadletterqueue.copy.record.enable", false),
+                copies: is(
+                    "errors.deadletterqueue.copy.record.enable",
+                    broker.dead_letters.copy_records,
+                ),
+                is_broker_default: own_topic.is_none(),
             }),
-            reset: text("share.auto.offset.reset").map_or(Reset::Latest, Reset::parse),
+            reset: Reset::parse(text("share.auto.offset.reset").unwrap_or(&broker.offset_reset)),
         }
     }
 
@@ -149,6 +155,39 @@ mod tests {
         assert_eq!(Reset::parse("by_duration:PT1S"), Reset::Back(Duration::from_secs(1)));
         assert_eq!(Reset::parse("by_duration:pt1h"), Reset::Back(Duration::from_secs(3_600)));
         assert_eq!(Reset::parse("latest"), Reset::Latest);
+    }
+
+    #[test]
+    fn broker_defaults_apply_unless_the_group_has_its_own() {
+        let defaults = [
+            ("group.share.auto.offset.reset", "earliest"),
+            ("group.share.isolation.level", "read_committed"),
+            ("group.share.renew.acknowledge.enable", "false"),
+            ("group.errors.deadletterqueue.topic.name", "dlq.all"),
+            ("group.errors.deadletterqueue.copy.record.enable", "true"),
+        ];
+        let defaults = defaults.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let broker =
+            BrokerConfig::from_layers(&ConfigLayers::from_static(defaults.into())).unwrap();
+        let mut image = MetadataImage::default();
+        let own =
+            [("share.auto.offset.reset", "latest"), ("errors.deadletterqueue.topic.name", "")];
+        let own = own.map(|(key, value)| MetadataRecord::Config {
+            resource: ResourceType::Group,
+            name: "own".to_owned(),
+            key: key.to_owned(),
+            value: Some(value.to_owned()),
+        });
+        image.apply_all(&own).unwrap();
+        let rules = GroupRules::of("g", &broker.shares, &image);
+        assert_eq!(
+            (rules.reset, rules.isolation, rules.renews),
+            (Reset::Earliest, Isolation::ReadCommitted, false)
+        );
+        let to = DeadLetters { topic: "dlq.all".into(), copies: true, is_broker_default: true };
+        assert_eq!(rules.dead_letters, Some(to));
+        let rules = GroupRules::of("own", &broker.shares, &image);
+        assert_eq!((rules.reset, rules.dead_letters), (Reset::Latest, None));
     }
 
     #[test]

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::Uuid;
+use ottla_protocol::model::{MonoTime, Uuid};
 use parking_lot::Mutex;
 
 /// A partition by its topic's id.
@@ -17,6 +18,13 @@ pub type SessionPartition = (Uuid, i32);
 pub const FIRST_EPOCH: i32 = 0;
 /// The epoch of a request that ends one.
 pub const FINAL_EPOCH: i32 = -1;
+
+/// A session may have this many partitions more than the cluster: new topics that this broker does not know
+/// yet, and deleted ones.
+const SPARE_PARTITIONS: usize = 1_000;
+
+/// A member that has not fetched for this long may have been out of its group, and the group moved meanwhile.
+const LONG_ABSENCE: Duration = Duration::from_secs(20);
 
 type Member = (Arc<str>, Arc<str>);
 
@@ -28,6 +36,7 @@ struct Session {
     partitions: Vec<SessionPartition>,
     /// Where the next read begins, so that a busy partition starves none behind it.
     turn: usize,
+    fetched_at: Option<MonoTime>,
 }
 
 /// All sessions here, by group and member.
@@ -44,13 +53,16 @@ pub struct SessionRequest {
     pub member: Arc<str>,
     pub epoch: i32,
     pub connection: u64,
+    /// The time of a request that fetches records; `None` for one that only acknowledges.
+    pub fetches_at: Option<MonoTime>,
 }
 
 /// What became of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Begun {
     /// The member reads these partitions, in this order. `anew` if it had another session before.
-    Open { partitions: Vec<SessionPartition>, anew: bool },
+    /// `to_revalidate` are those that it has not read lately: see `Sharing::revalidate`.
+    Open { partitions: Vec<SessionPartition>, anew: bool, to_revalidate: Vec<SessionPartition> },
     /// It reads nothing any more.
     Ended,
 }
@@ -64,51 +76,67 @@ impl ShareSessions {
     /// Brings a session up to date with a request: adds partitions, and takes others away.
     ///
     /// # Errors
-    /// There is no such session, it is in another epoch, or there are too many.
+    /// There is no such session, it is in another epoch, there are too many, or it would have far more
+    /// partitions than the cluster.
     pub fn begin(
         &self,
         request: &SessionRequest,
         added: &[SessionPartition],
         forgotten: &[SessionPartition],
+        cluster_partitions: impl Fn() -> usize,
     ) -> Result<Begun, ErrorCode> {
         let member = (Arc::clone(&request.group), Arc::clone(&request.member));
-        let mut sessions = self.sessions.lock();
         if request.epoch == FINAL_EPOCH {
-            let session = sessions.remove(&member).ok_or(ErrorCode::ShareSessionNotFound)?;
-            drop(session);
-            return Ok(Begun::Ended);
+            let session = self.sessions.lock().remove(&member);
+            return session.map(|_| Begun::Ended).ok_or(ErrorCode::ShareSessionNotFound);
         }
+        let is_too_many = |count: usize| {
+            count > SPARE_PARTITIONS && count - SPARE_PARTITIONS > cluster_partitions()
+        };
+        // Before the lock, which all sessions share.
+        if is_too_many(added.len()) {
+            return Err(ErrorCode::ShareSessionLimitReached);
+        }
+        let forgotten: BTreeSet<SessionPartition> = forgotten.iter().copied().collect();
+        let mut sessions = self.sessions.lock();
         if request.epoch == FIRST_EPOCH {
             let anew = sessions.remove(&member).is_some();
             if sessions.len() >= self.sessions_max {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
-            let mut partitions = Vec::with_capacity(added.len());
-            add(&mut partitions, added);
+            let partitions = new_among(added, &[]);
             let session = Session {
                 connection: request.connection,
                 epoch: 1,
                 partitions: partitions.clone(),
                 turn: 0,
+                fetched_at: request.fetches_at,
             };
             sessions.insert(member, session);
-            return Ok(Begun::Open { partitions, anew });
+            return Ok(Begun::Open { to_revalidate: partitions.clone(), partitions, anew });
         }
         let session = sessions.get_mut(&member).ok_or(ErrorCode::ShareSessionNotFound)?;
         if session.epoch != request.epoch {
             return Err(ErrorCode::InvalidShareSessionEpoch);
         }
+        let new = new_among(added, &session.partitions);
+        let all = session.partitions.iter().chain(&new).copied();
+        let mut partitions: Vec<_> = all.filter(|of| !forgotten.contains(of)).collect();
+        if !new.is_empty() && is_too_many(partitions.len()) {
+            return Err(ErrorCode::ShareSessionLimitReached);
+        }
         session.epoch = if request.epoch == i32::MAX { 1 } else { request.epoch + 1 };
         session.connection = request.connection;
-        add(&mut session.partitions, added);
-        let forgotten: BTreeSet<SessionPartition> = forgotten.iter().copied().collect();
-        session.partitions.retain(|of| !forgotten.contains(of));
-        let mut partitions = session.partitions.clone();
+        session.partitions.clone_from(&partitions);
         if !partitions.is_empty() {
             session.turn = (session.turn + 1) % partitions.len();
             partitions.rotate_left(session.turn);
         }
-        Ok(Begun::Open { partitions, anew: false })
+        let times = request.fetches_at.zip(session.fetched_at);
+        let was_absent = times.is_some_and(|(now, before)| now.since(before) >= LONG_ABSENCE);
+        session.fetched_at = request.fetches_at.or(session.fetched_at);
+        let to_revalidate = if was_absent { partitions.clone() } else { new };
+        Ok(Begun::Open { partitions, anew: false, to_revalidate })
     }
 
     /// Whether somebody of a group has a session here.
@@ -138,52 +166,77 @@ impl ShareSessions {
     }
 }
 
-fn add(partitions: &mut Vec<SessionPartition>, added: &[SessionPartition]) {
-    // A request may name as many as it has room for, and all sessions wait for this one.
-    let mut known: BTreeSet<SessionPartition> = partitions.iter().copied().collect();
-    partitions.extend(added.iter().filter(|of| known.insert(**of)));
+/// The added partitions that are not known yet, each once.
+fn new_among(added: &[SessionPartition], known: &[SessionPartition]) -> Vec<SessionPartition> {
+    if added.is_empty() {
+        return Vec::new();
+    }
+    let mut known: BTreeSet<SessionPartition> = known.iter().copied().collect();
+    added.iter().copied().filter(|of| known.insert(*of)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_session_remembers_its_partitions_and_ends_with_its_connection() {
-        let sessions = ShareSessions::new(1);
-        let request = |member: &str, epoch| SessionRequest {
+    const A: SessionPartition = (Uuid::from_u128(1), 0);
+    const B: SessionPartition = (Uuid::from_u128(1), 1);
+
+    fn request(member: &str, epoch: i32) -> SessionRequest {
+        SessionRequest {
             group: "g".into(),
             member: member.into(),
             epoch,
             connection: 7,
-        };
-        let (a, b) = ((Uuid::from_u128(1), 0), (Uuid::from_u128(1), 1));
-        let open =
-            |partitions: &[_]| Ok(Begun::Open { partitions: partitions.to_vec(), anew: false });
-        assert_eq!(sessions.begin(&request("m", 0), &[a, b], &[]), open(&[a, b]));
-        assert_eq!(sessions.begin(&request("m", 1), &[], &[]), open(&[b, a]));
-        let old = sessions.begin(&request("m", 1), &[], &[]);
-        assert_eq!(old, Err(ErrorCode::InvalidShareSessionEpoch));
-        assert_eq!(sessions.begin(&request("m", 2), &[], &[a]), open(&[b]));
-        let other = sessions.begin(&request("n", 0), &[a], &[]);
-        assert_eq!(other, Err(ErrorCode::ShareSessionLimitReached));
-        assert!(sessions.has_group("g") && !sessions.has_group("f"));
-        assert_eq!(sessions.disconnected(7), [("g".into(), "m".into())]);
-        let gone = sessions.begin(&request("m", 3), &[], &[]);
-        assert_eq!(gone, Err(ErrorCode::ShareSessionNotFound));
+            fetches_at: None,
+        }
+    }
+
+    fn open(partitions: &[SessionPartition], to_revalidate: &[SessionPartition]) -> Begun {
+        Begun::Open {
+            partitions: partitions.to_vec(),
+            anew: false,
+            to_revalidate: to_revalidate.to_vec(),
+        }
     }
 
     #[test]
-    fn a_request_that_names_very_many_partitions_keeps_nobody_waiting() {
+    fn a_session_remembers_its_partitions_and_ends_with_its_connection() {
         let sessions = ShareSessions::new(1);
-        let request =
-            |epoch| SessionRequest { group: "g".into(), member: "m".into(), epoch, connection: 7 };
-        let all: Vec<SessionPartition> = (0..200_000).map(|index| (Uuid::nil(), index)).collect();
-        let began = std::time::Instant::now();
-        sessions.begin(&request(0), &all, &[]).unwrap();
-        let left = sessions.begin(&request(1), &all, &all[1..]).unwrap();
-        assert_eq!(left, Begun::Open { partitions: vec![all[0]], anew: false });
-        // By comparing each with each it would take minutes.
-        assert!(began.elapsed() < std::time::Duration::from_secs(20));
+        let begin = |member, epoch, added: &[_], forgotten: &[_]| {
+            sessions.begin(&request(member, epoch), added, forgotten, || 2)
+        };
+        assert_eq!(begin("m", 0, &[A, B], &[]), Ok(open(&[A, B], &[A, B])));
+        assert_eq!(begin("m", 1, &[], &[]), Ok(open(&[B, A], &[])));
+        assert_eq!(begin("m", 1, &[], &[]), Err(ErrorCode::InvalidShareSessionEpoch));
+        assert_eq!(begin("m", 2, &[], &[A]), Ok(open(&[B], &[])));
+        assert_eq!(begin("n", 0, &[A], &[]), Err(ErrorCode::ShareSessionLimitReached));
+        assert!(sessions.has_group("g") && !sessions.has_group("f"));
+        assert_eq!(sessions.disconnected(7), [("g".into(), "m".into())]);
+        assert_eq!(begin("m", 3, &[], &[]), Err(ErrorCode::ShareSessionNotFound));
+    }
+
+    #[test]
+    fn new_partitions_are_revalidated_and_all_after_a_long_absence() {
+        let sessions = ShareSessions::new(1);
+        let begin = |epoch, seconds: Option<u64>, added: &[_]| {
+            let fetches_at = seconds.map(|of| MonoTime::from_start(Duration::from_secs(of)));
+            sessions.begin(&SessionRequest { fetches_at, ..request("m", epoch) }, added, &[], || 2)
+        };
+        begin(0, Some(0), &[A]).unwrap();
+        assert_eq!(begin(1, Some(1), &[A, B]), Ok(open(&[B, A], &[B])));
+        assert_eq!(begin(2, None, &[]), Ok(open(&[A, B], &[])));
+        assert_eq!(begin(3, Some(60), &[]), Ok(open(&[B, A], &[B, A])));
+    }
+
+    #[test]
+    fn a_session_cannot_grow_far_beyond_the_partitions_of_the_cluster() {
+        let sessions = ShareSessions::new(1);
+        let all: Vec<SessionPartition> = (0..6_001).map(|index| (Uuid::nil(), index)).collect();
+        let begin = |epoch, added: &[_]| sessions.begin(&request("m", epoch), added, &[], || 5_000);
+        assert_eq!(begin(0, &all), Err(ErrorCode::ShareSessionLimitReached));
+        begin(0, &all[1..]).unwrap();
+        assert_eq!(begin(1, &all[..1]), Err(ErrorCode::ShareSessionLimitReached));
+        assert_eq!(sessions.counts(), (1, 6_000));
     }
 }

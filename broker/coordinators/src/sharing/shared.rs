@@ -25,6 +25,13 @@ use super::line::Line;
 use super::reading::{Batches, cut};
 use super::rules::GroupRules;
 
+/// While the share coordinator has not stored an update for this long, no records are delivered: their
+/// acknowledgements would be lost, and each retry would use up a delivery.
+pub(super) const WRITE_OVERDUE: Duration = Duration::from_secs(1);
+
+/// Completes when an update is stored, or has failed.
+pub(super) type Written = oneshot::Receiver<Result<(), ErrorCode>>;
+
 /// What the head of this file tells of.
 #[derive(Debug)]
 pub struct Shared {
@@ -39,6 +46,8 @@ pub struct Shared {
 struct State {
     queue: SharePartition,
     is_writing: bool,
+    /// When the first write since the last successful one began.
+    unwritten_since: Option<MonoTime>,
     is_burying: bool,
     /// How many were written.
     dead_letters: i64,
@@ -47,6 +56,25 @@ struct State {
     /// Members that wait until an update is written.
     waiting: Vec<(u64, oneshot::Sender<Result<(), ErrorCode>>)>,
     line: Line,
+}
+
+impl State {
+    fn is_write_overdue(&self, now: MonoTime) -> bool {
+        self.unwritten_since.is_some_and(|since| now.since(since) >= WRITE_OVERDUE)
+    }
+
+    fn wait_for(&mut self, update: u64) -> Written {
+        let (done, written) = oneshot::channel();
+        self.waiting.push((update, done));
+        written
+    }
+}
+
+/// A record that waits for its dead letter.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingLetter {
+    pub(super) offset: i64,
+    pub(super) deliveries: i16,
 }
 
 /// What a member wants now.
@@ -80,8 +108,8 @@ impl Drop for Turn {
 pub struct Fetched {
     pub acquired: Vec<Acquired>,
     /// Whole batches with these records.
-    pub slices: Vec<LogSlice>,
-    pub home: Option<Home>,
+    pub(super) slices: Vec<LogSlice>,
+    pub(super) home: Option<Home>,
     /// Nothing was for members so far, and there is more to look at.
     pub goes_on: bool,
     /// While the member waits.
@@ -114,6 +142,7 @@ impl Shared {
         let state = State {
             queue,
             is_writing: false,
+            unwritten_since: None,
             is_burying: false,
             dead_letters: 0,
             ended: None,
@@ -131,6 +160,11 @@ impl Shared {
     #[must_use]
     pub const fn partition(&self) -> &Arc<Partition> {
         &self.partition
+    }
+
+    /// The leader epoch in which it was loaded.
+    pub(super) const fn epoch(&self) -> LeaderEpoch {
+        self.epoch
     }
 
     /// Whether it still stands for that partition.
@@ -166,7 +200,15 @@ impl Shared {
         let start = self.partition.watermarks().log_start.get();
         state.queue.log_starts_at(start);
         let mut seen = Offset::NONE;
-        if let Some(from) = state.queue.next_free(limits) {
+        if state.queue.must_acknowledge_first(&wish.member, limits) {
+            // It does not join the line: the free records are for the members that wait there.
+            let patience = state.queue.patience(wish.now, &wish.member, limits);
+            return Ok(Fetched { patience, ..Fetched::default() });
+        }
+        if state.is_write_overdue(wish.now) {
+            // The end of the write wakes the line.
+            seen = self.partition.watermarks().bound(rules.isolation);
+        } else if let Some(from) = state.queue.next_free(limits) {
             let plan = ReadPlan {
                 from: Offset(from),
                 bytes_max: wish.bytes_max,
@@ -260,11 +302,39 @@ impl Shared {
                 AcknowledgeError::NotLocked(_) => ErrorCode::InvalidRecordState,
             }
         })?;
-        Ok(update.map(|number| {
-            let (done, written) = oneshot::channel();
-            state.waiting.push((number, done));
-            written
-        }))
+        Ok(update.map(|number| state.wait_for(number)))
+    }
+
+    /// Counts the delivery of acquired records; false if they may not be sent.
+    pub(super) fn deliver(
+        &self,
+        now: MonoTime,
+        member: &str,
+        acquired: &[Acquired],
+        limits: &Limits,
+    ) -> bool {
+        let mut state = self.state.lock();
+        self.usable(&state).is_ok()
+            && !state.is_write_overdue(now)
+            && state.queue.deliver(now, member, acquired, limits)
+    }
+
+    /// Frees acquired records that are not sent.
+    pub(super) fn withdraw(&self, member: &str, acquired: &[Acquired]) {
+        let mut state = self.state.lock();
+        state.queue.withdraw(member, acquired);
+        self.released(&mut state);
+    }
+
+    /// Asks for a write, which ends this share partition if its group was moved or deleted since it was
+    /// loaded. `None` if there is nothing to wait for, since it delivers no records anyway.
+    pub(super) fn revalidate(&self, now: MonoTime) -> Option<Written> {
+        let mut state = self.state.lock();
+        if self.usable(&state).is_err() || state.is_write_overdue(now) {
+            return None;
+        }
+        let update = state.queue.force_update();
+        Some(state.wait_for(update))
     }
 
     pub(super) fn part_with(&self, member: &str, limits: &Limits) {
@@ -335,21 +405,24 @@ impl Shared {
     }
 
     /// The next records for the dead letter topic; with `None` whoever asks has done its part.
-    pub(super) fn next_dying(&self) -> Option<Acquired> {
+    pub(super) fn next_dying(&self, most: usize) -> Option<Vec<PendingLetter>> {
         let mut state = self.state.lock();
-        let next = match self.usable(&state) {
-            Ok(()) => state.queue.dying().into_iter().next(),
-            Err(_) => None,
-        };
-        state.is_burying = next.is_some();
-        next
+        let dying = if self.usable(&state).is_ok() { state.queue.dying() } else { Vec::new() };
+        let letters = dying.into_iter().flat_map(|Acquired { first, last, deliveries }| {
+            (first..=last).map(move |offset| PendingLetter { offset, deliveries })
+        });
+        let letters: Vec<PendingLetter> = letters.take(most).collect();
+        state.is_burying = !letters.is_empty();
+        state.is_burying.then_some(letters)
     }
 
     /// These records have their letters, or are let go of without.
-    pub(super) fn buried(&self, first: i64, last: i64, with_letters: bool) {
+    pub(super) fn buried(&self, letters: &[PendingLetter], with_letters: bool) {
         let mut state = self.state.lock();
-        state.queue.buried(first, last);
-        state.dead_letters += if with_letters { last - first + 1 } else { 0 };
+        for letter in letters {
+            state.queue.buried(letter.offset, letter.offset);
+            state.dead_letters += i64::from(with_letters);
+        }
     }
 
     pub(super) fn dead_letters(&self) -> i64 {
@@ -358,7 +431,7 @@ impl Shared {
 
     /// Writes what has changed, and says whether that is kept; `None` if there was nothing to write.
     pub(super) async fn write_next(&self, keeper: &Keeper) -> Option<bool> {
-        let update = self.next_update()?;
+        let update = self.next_update(keeper.clock.now().mono)?;
         let epochs = (self.epoch, self.state_epoch);
         let written = keeper.write(&self.key, epochs, &update).await;
         if let Err(code) = written {
@@ -369,16 +442,22 @@ impl Shared {
         Some(written.is_ok())
     }
 
-    fn next_update(&self) -> Option<Update> {
+    pub(super) fn next_update(&self, now: MonoTime) -> Option<Update> {
         let mut state = self.state.lock();
         let update = if state.ended.is_none() { state.queue.update() } else { None };
         state.is_writing = update.is_some();
+        if state.is_writing {
+            state.unwritten_since.get_or_insert(now);
+        }
         update
     }
 
-    fn wrote(&self, update: &Update, written: Result<(), ErrorCode>) {
+    pub(super) fn wrote(&self, update: &Update, written: Result<(), ErrorCode>) {
         let mut state = self.state.lock();
         state.queue.wrote(written.is_ok());
+        if written.is_ok() {
+            state.unwritten_since = None;
+        }
         if let Err(code) = written
             && is_final(code)
         {

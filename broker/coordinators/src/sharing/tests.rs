@@ -226,3 +226,24 @@ async fn an_aborted_transaction_is_passed_over_piece_by_piece() {
     assert_eq!(offsets(&found), [5]);
     assert!(looks > 2, "others have their turn in between: {looks}");
 }
+
+#[tokio::test]
+async fn nothing_is_delivered_while_a_state_write_is_overdue() {
+    let bench = Bench::new();
+    bench.produce(b"1", None);
+    let (watch, limits) = (Watch::for_bytes(1), bench.rules.limits);
+    let later = now().mono.plus(WRITE_OVERDUE);
+    let fetch =
+        || bench.shared.acquire(&Wish { now: later, ..wish("m", &watch) }, &bench.rules).unwrap();
+    let delivery = Delivery::of(&bench.shared, &"m".into(), fetch()).unwrap();
+    bench.shared.revalidate(now().mono).unwrap();
+    let update = bench.shared.next_update(now().mono).unwrap();
+    assert_eq!(delivery.confirm().await.unwrap().send(later, &limits).acquired, []);
+    bench.shared.wrote(&update, Err(ErrorCode::CoordinatorNotAvailable));
+    let retry = bench.shared.next_update(later).unwrap();
+    let waiting = fetch();
+    assert!(waiting.acquired.is_empty() && !watch.has_fired());
+    bench.shared.wrote(&retry, Ok(()));
+    assert!(watch.has_fired());
+    assert_eq!(fetch().acquired, [Acquired { first: 0, last: 0, deliveries: 1 }]);
+}

@@ -16,7 +16,7 @@ use ottla_share::partition::Want;
 use super::Fetching;
 use crate::coordinators::sharing::rules::GroupRules;
 use crate::coordinators::sharing::sessions::SessionPartition;
-use crate::coordinators::sharing::{Fetched, Opening, Shared, Turn, Waits, Wish};
+use crate::coordinators::sharing::{Delivery, Fetched, Opening, Shared, Turn, Waits, Wish};
 
 /// What is read of one partition at once; members want some hundred records.
 const PARTITION_BYTES_MAX: u32 = 1024 * 1024;
@@ -26,11 +26,11 @@ const PARTITION_BYTES_MAX: u32 = 1024 * 1024;
 const MOMENT: Duration = Duration::from_millis(20);
 
 /// What one partition has for the member.
-pub(super) type Found = (SessionPartition, Result<Fetched, ErrorCode>);
+pub(super) type Found = (SessionPartition, Result<Option<Delivery>, ErrorCode>);
 
 /// Whether it is worth an answer: records, or an error.
 pub(super) fn is_something(found: &Found) -> bool {
-    found.1.as_ref().map_or(true, |of| !of.acquired.is_empty())
+    !matches!(found.1, Ok(None))
 }
 
 /// A partition that the member reads, or why it cannot.
@@ -113,18 +113,21 @@ impl Fetching {
                 now: self.ctx.services.clock.now().mono,
                 watch: Arc::clone(watch),
             };
-            let mut fetched = match opened {
-                Ok(shared) => self.take(&shared, (&wish, &rules, waits)).await,
+            let fetched = match opened {
+                Ok(shared) => {
+                    self.take(&shared, (&wish, &rules, waits)).await.map(|of| (shared, of))
+                }
                 Err(code) => Err(code),
             };
-            if let Ok(fetched) = &mut fetched {
+            let fetched = fetched.map(|(shared, mut fetched)| {
                 records -= fetched.records();
                 bytes = bytes.saturating_sub(u32::try_from(fetched.bytes()).unwrap_or(u32::MAX));
                 round.goes_on |= fetched.goes_on;
                 round.turns.extend(fetched.turn.take());
                 let until = fetched.patience.map(|patience| now.plus(patience));
                 round.until = round.until.into_iter().chain(until).min();
-            }
+                Delivery::of(&shared, &self.member.id, fetched)
+            });
             round.found.push((*partition, fetched));
         }
         round

@@ -170,6 +170,7 @@ impl Model {
         let name: Arc<str> = member.to_string().into();
         let batches = log(from);
         let got = self.queue.acquire(now, &name, want(records), (from, &batches), &self.limits);
+        assert!(self.queue.deliver(now, &name, &got, &self.limits));
         let count: i64 = got.iter().map(|of| of.last - of.first + 1).sum();
         assert!(count <= records, "more than was wanted");
         for of in got {
@@ -290,6 +291,7 @@ fn what_nobody_accepts_is_given_up_after_its_last_delivery() {
             let from = queue.next_free(&limits).unwrap();
             let got = queue.acquire(at(0), &member(), want(1), (from, &[batch(0, 0)]), &limits);
             assert_eq!(got, [Acquired { first: 0, last: 0, deliveries: delivery }]);
+            assert!(queue.deliver(at(0), "m", &got, &limits));
             queue.part_with("m", &limits);
         }
         assert_eq!(queue.start() == 1, ends, "without dead letters it is done");
@@ -377,6 +379,9 @@ fn the_last_try_takes_no_other_record_of_its_batch_along() {
     assert_eq!(got, [Acquired { first: 0, last: 0, deliveries: 3 }]);
     let from = queue.next_free(&limits).unwrap();
     let got = queue.acquire(at(0), &member(), loose, (from, &[batch(0, 2)]), &limits);
+    assert_eq!(got, [], "a prefetch gets nothing beside the last delivery");
+    assert!(queue.patience(at(0), "m", &limits).is_some(), "and is answered early");
+    let got = queue.acquire(at(0), &"n".into(), loose, (from, &[batch(0, 2)]), &limits);
     assert_eq!(got, [Acquired { first: 2, last: 2, deliveries: 2 }]);
 }
 
@@ -433,4 +438,62 @@ fn a_member_whose_records_fill_the_locks_waits_by_how_long_it_has_had_them() {
     let patience = |millis| full.patience(at(millis), "ahead", &limits).map(|of| of.as_millis());
     assert_eq!([10, 18, 90].map(patience), [Some(1), Some(2), Some(20)]);
     assert_eq!(full.patience(at(90), "other", &limits), None, "it has none of them");
+}
+
+#[test]
+fn a_member_that_holds_records_gets_no_last_delivery() {
+    let limits = limits(false);
+    let last = StateBatch { first: 1, last: 1, state: delivery::AVAILABLE, deliveries: 2 };
+    let mut queue = SharePartition::new(0, &[last]);
+    let mut fetch =
+        |from| queue.acquire(at(0), &member(), want(5), (from, &[batch(0, 1)]), &limits);
+    assert_eq!(fetch(0), [Acquired { first: 0, last: 0, deliveries: 1 }]);
+    assert_eq!(fetch(1), []);
+    let accept = AcknowledgementBatch { first: 0, last: 0, words: vec![Acknowledge::Accept] };
+    queue.acknowledge(at(0), "m", &[accept], &limits).unwrap();
+    let got = queue.acquire(at(0), &member(), want(5), (1, &[batch(0, 1)]), &limits);
+    assert_eq!(got, [Acquired { first: 1, last: 1, deliveries: 3 }]);
+}
+
+#[test]
+fn compacted_records_that_fill_the_locks_do_not_stop_the_partition() {
+    let limits = limits(false);
+    let released = StateBatch { first: 0, last: 19, state: delivery::AVAILABLE, deliveries: 1 };
+    let mut queue = SharePartition::new(0, &[released]);
+    let got = queue.acquire(at(0), &member(), want(5), (0, &[batch(25, 29)]), &limits);
+    assert_eq!(got, [Acquired { first: 25, last: 29, deliveries: 1 }]);
+    assert_eq!(queue.start(), 25);
+}
+
+#[test]
+fn a_record_deleted_from_the_log_still_gets_its_dead_letter() {
+    let rejected = StateBatch { first: 3, last: 4, state: delivery::ARCHIVING, deliveries: 1 };
+    let mut queue = SharePartition::new(0, &[rejected]);
+    queue.log_starts_at(10);
+    assert_eq!(queue.dying(), [Acquired { first: 3, last: 4, deliveries: 1 }]);
+    queue.buried(3, 4);
+    assert_eq!(queue.start(), 10);
+}
+
+#[test]
+fn a_delivery_counts_only_once_its_response_is_sent() {
+    let limits = limits(false);
+    let mut queue = SharePartition::new(0, &[]);
+    let first = [Acquired { first: 0, last: 2, deliveries: 1 }];
+    let ways: [fn(&mut SharePartition, &[Acquired], &Limits); 3] = [
+        |queue, got, _| queue.withdraw("m", got),
+        |queue, _, limits| assert!(queue.part_with("m", limits)),
+        |queue, _, limits| assert!(queue.tick(at(100), limits)),
+    ];
+    for take_back in ways {
+        assert_eq!(queue.acquire(at(0), &member(), want(3), (0, &[batch(0, 2)]), &limits), first);
+        take_back(&mut queue, &first, &limits);
+        assert!(!queue.deliver(at(0), "m", &first, &limits), "the member has lost them");
+    }
+    assert_eq!(queue.acquire(at(0), &member(), want(3), (0, &[batch(0, 2)]), &limits), first);
+    assert!(queue.deliver(at(60), "m", &first, &limits));
+    assert_eq!(queue.deadline(), Some(at(160)), "the lock starts with the response");
+    queue.part_with("m", &limits);
+    let got = queue.acquire(at(60), &member(), want(3), (0, &[batch(0, 2)]), &limits);
+    assert_eq!(got, [Acquired { first: 0, last: 2, deliveries: 2 }]);
 }

@@ -76,6 +76,13 @@ impl SharePartition {
         Some(Update { number, start, done: i32::try_from(done).unwrap_or(i32::MAX), batches })
     }
 
+    /// Has an update written although nothing changed, and returns its number. The coordinator refuses it if
+    /// the group was moved or deleted since this state was loaded.
+    pub fn force_update(&mut self) -> u64 {
+        self.start_changed = true;
+        self.next_update
+    }
+
     /// The update is written: what members said counts. Without that the records are theirs again, and
     /// the next one says everything: the coordinator may have this one all the same, and with its start have
     /// let go of what it knew of the records before.

@@ -33,6 +33,10 @@ fn write(leader_epoch: i32, start: i64, batches: &[(i64, i64, i8, i16)]) -> Inpu
     Input::Write { token: ReplyToken(1), key: key(), write }
 }
 
+fn read(leader_epoch: i32) -> Input {
+    Input::Read { token: ReplyToken(1), key: key(), leader_epoch }
+}
+
 fn replayed(log: &[ShardRecord]) -> StateShard {
     let mut shard = StateShard::new(3);
     for record in log {
@@ -49,6 +53,7 @@ fn records_are_kafkas() {
     let (mut shard, mut log) = (StateShard::new(500), Vec::new());
     let begin = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch: 2, start: -1 };
     kept(step(&mut shard, &mut log, begin)).unwrap();
+    kept(step(&mut shard, &mut Vec::new(), read(0))).unwrap();
     let states = [(0, 0, 2, 1), (1, 1, 0, 1), (2, 3, 2, 1)];
     kept(step(&mut shard, &mut log, write(0, 0, &states))).unwrap();
     let sizes: Vec<(usize, usize)> =
@@ -65,6 +70,7 @@ fn what_was_written_is_read_back() {
     let (mut shard, mut log) = (StateShard::new(3), Vec::new());
     let begin = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch: 2, start: 0 };
     kept(step(&mut shard, &mut log, begin)).unwrap();
+    kept(step(&mut shard, &mut log, read(0))).unwrap();
     for round in 0..10 {
         let states = [(round, round, 2, 1), (round + 3, round + 4, 0, 2)];
         kept(step(&mut shard, &mut log, write(0, -1, &states))).unwrap();
@@ -90,7 +96,6 @@ fn old_leaders_and_old_beginnings_are_fenced() {
     let begin =
         |state_epoch| Input::Initialize { token: ReplyToken(1), key: key(), state_epoch, start: 0 };
     kept(step(&mut shard, &mut log, begin(2))).unwrap();
-    let read = |leader_epoch| Input::Read { token: ReplyToken(1), key: key(), leader_epoch };
     kept(step(&mut shard, &mut log, read(5))).unwrap();
     let old = kept(step(&mut shard, &mut log, write(4, 0, &[])));
     assert_eq!(old, Err(StateError::FencedLeaderEpoch));
@@ -109,7 +114,24 @@ fn a_beginning_that_is_said_twice_undoes_nothing() {
     kept(step(&mut shard, &mut log, begin.clone())).unwrap();
     assert!(kept(step(&mut shard, &mut log, begin.clone())).is_ok(), "its answer was lost");
     assert_eq!(log.len(), 1);
+    kept(step(&mut shard, &mut log, read(0))).unwrap();
     kept(step(&mut shard, &mut log, write(0, 1, &[(2, 2, 2, 1)]))).unwrap();
     assert_eq!(kept(step(&mut shard, &mut log, begin)), Err(StateError::FencedStateEpoch));
     assert_eq!(shard.kept[&key()].kept.start, 1);
+}
+
+#[test]
+fn the_leader_of_a_deleted_group_cannot_write_to_a_new_group_of_that_name() {
+    // The old group's state epoch is 2: the new one's may be the same, or lower.
+    for state_epoch in [2, 1] {
+        let (mut shard, mut log) = (StateShard::new(3), Vec::new());
+        let begin = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch, start: -1 };
+        kept(step(&mut shard, &mut log, begin)).unwrap();
+        let mut shard = replayed(&log);
+        let stale = kept(step(&mut shard, &mut log, write(0, 10, &[])));
+        assert_eq!(stale, Err(StateError::FencedStateEpoch));
+        assert_eq!(kept(step(&mut shard, &mut log, read(0))).unwrap().unwrap().start, -1);
+        let after_read = kept(step(&mut shard, &mut log, write(0, 10, &[])));
+        assert_eq!(after_read.is_ok(), state_epoch == 2);
+    }
 }

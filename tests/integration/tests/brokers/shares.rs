@@ -4,6 +4,8 @@
 //! move on when a connection ends, and leaders that hand over what was done. Never: the rules of a share
 //! partition (`coordinator/share`), or a real client's (`tests/compat`).
 
+mod failures;
+
 use std::time::{Duration, Instant};
 
 use ottla_harness::TestCluster;
@@ -18,6 +20,7 @@ const HEARTBEAT: i16 = 76;
 const FETCH: i16 = 78;
 const ACKNOWLEDGE: i16 = 79;
 const INITIALIZE_STATE: i16 = 83;
+const READ_STATE: i16 = 84;
 const WRITE_STATE: i16 = 85;
 const DESCRIBE_OFFSETS: i16 = 90;
 const ALTER_OFFSETS: i16 = 91;
@@ -242,15 +245,19 @@ async fn a_new_leader_writes_the_dead_letters_of_the_old_one() {
     configure(&at, "errors.deadletterqueue.topic.name", "dlq.t");
     cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
     let mut member = Member::join(&at, "m");
+    let mut client = Client::open(&at);
+    let topic =
+        json!({"TopicId": member.topic, "Partitions": [{"Partition": 0, "LeaderEpoch": 0}]});
+    let read = client.ask(READ_STATE, 0, &json!({"GroupId": "g", "Topics": [topic]}));
+    let state_epoch = &read["Results"][0]["Partitions"][0]["StateEpoch"];
     // What the old leader kept: the only record is given up.
     let given_up =
         json!({"FirstOffset": 0, "LastOffset": 0, "DeliveryState": 3, "DeliveryCount": 5});
     let state = json!({
-        "Partition": 0, "StateEpoch": 100, "LeaderEpoch": 0, "StartOffset": 0,
+        "Partition": 0, "StateEpoch": state_epoch, "LeaderEpoch": 0, "StartOffset": 0,
         "StateBatches": [given_up],
     });
     let topic = json!({"TopicId": member.topic, "Partitions": [state]});
-    let mut client = Client::open(&at);
     let kept = client.ask(WRITE_STATE, 0, &json!({"GroupId": "g", "Topics": [topic]}));
     assert_eq!(kept["Results"][0]["Partitions"][0]["ErrorCode"], 0, "{kept}");
     assert!(member.fetch(10, &[]).is_empty());

@@ -1,0 +1,93 @@
+//! Acquired records on their way into a ShareFetch response.
+//!
+//! Owns: the checks that records pass before they are sent. The types enforce them: only a
+//! [`ConfirmedDelivery`] gives access to the bytes. Invariants: a deposed leader sends no records, and
+//! records that are not sent become free again with their delivery count unchanged.
+
+use std::mem::take;
+use std::sync::Arc;
+
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::MonoTime;
+use ottla_replication::home::Home;
+use ottla_share::partition::{Acquired, Limits};
+use ottla_storage::LogSlice;
+
+use super::shared::{Fetched, Shared};
+
+/// Records of one partition, and the whole batches that contain them.
+#[derive(Debug, Default)]
+pub struct Records {
+    pub acquired: Vec<Acquired>,
+    pub slices: Vec<LogSlice>,
+    pub home: Option<Home>,
+}
+
+/// Records that are locked for a member and not sent yet. Dropping it frees them.
+#[derive(Debug)]
+pub struct Delivery {
+    shared: Arc<Shared>,
+    member: Arc<str>,
+    records: Records,
+}
+
+/// A delivery whose partition this broker still led after the records were acquired.
+#[derive(Debug)]
+pub struct ConfirmedDelivery(Delivery);
+
+impl Delivery {
+    /// `None` if nothing was acquired.
+    #[must_use]
+    pub fn of(shared: &Arc<Shared>, member: &Arc<str>, fetched: Fetched) -> Option<Self> {
+        let Fetched { acquired, slices, home, .. } = fetched;
+        (!acquired.is_empty()).then(|| Self {
+            shared: Arc::clone(shared),
+            member: Arc::clone(member),
+            records: Records { acquired, slices, home },
+        })
+    }
+
+    /// Checks that no other broker has become the leader: by the Raft lease, or else by asking a majority. A
+    /// leader that was paused or cut off does not know what members have accepted at its successor.
+    ///
+    /// # Errors
+    /// NOT_LEADER_OR_FOLLOWER if the leadership cannot be confirmed.
+    pub async fn confirm(self) -> Result<ConfirmedDelivery, ErrorCode> {
+        let partition = self.shared.partition();
+        let is_leader = match partition.group() {
+            Some(group) => {
+                group.confirm().await.is_ok() && group.leadership().epoch == self.shared.epoch()
+            }
+            None => !partition.is_replicated(),
+        };
+        if is_leader { Ok(ConfirmedDelivery(self)) } else { Err(ErrorCode::NotLeaderOrFollower) }
+    }
+}
+
+impl Drop for Delivery {
+    fn drop(&mut self) {
+        if !self.records.acquired.is_empty() {
+            self.shared.withdraw(&self.member, &self.records.acquired);
+        }
+    }
+}
+
+impl ConfirmedDelivery {
+    /// The size of the batches.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.0.records.slices.iter().map(LogSlice::len).sum()
+    }
+
+    /// Counts the delivery and returns the records for the response. Returns none if the member has lost them
+    /// meanwhile, or if its acknowledgements could not be stored now.
+    #[must_use]
+    pub fn send(mut self, now: MonoTime, limits: &Limits) -> Records {
+        let Delivery { shared, member, records } = &mut self.0;
+        if shared.deliver(now, member, &records.acquired, limits) {
+            take(records)
+        } else {
+            Records::default()
+        }
+    }
+}
