@@ -99,7 +99,7 @@ impl Provider {
         let keys = self.keys.lock();
         let (id, pair) = keys.last().unwrap();
         let header = BASE64.encode(format!(r#"{{"alg":"ES256","kid":"{id}"}}"#));
-        let claims = BASE64.encode(format!(r#"{{{claims},"exp":4102444800}}"#));
+        let claims = BASE64.encode(format!(r#"{{{claims},"iat":0,"exp":4102444800}}"#));
         let message = format!("{header}.{claims}");
         let signature = pair.sign(&SystemRandom::new(), message.as_bytes()).unwrap();
         let token = format!("{message}.{}", BASE64.encode(signature));

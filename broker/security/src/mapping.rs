@@ -19,9 +19,16 @@ enum Rule {
     Default,
     Replace {
         pattern: Regex,
-        replacement: String,
+        replacement: Vec<Part>,
         case: Case,
     },
+}
+
+/// A piece of a replacement.
+#[derive(Clone, Copy, Debug)]
+enum Part {
+    Literal(char),
+    Group(usize),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +47,11 @@ pub enum MappingError {
         "the pattern `{pattern}` is not understood ({cause}); look-around and back-references are not"
     )]
     Pattern { pattern: String, cause: String },
+    #[error(
+        "the replacement `{0}` has a `$` that refers to no group of the pattern; write $1 or ${{name}} \
+         for a group, and \\$ for a dollar sign"
+    )]
+    Replacement(String),
 }
 
 impl MappingRules {
@@ -102,7 +114,9 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), MappingError> {
         pattern: pattern.to_owned(),
         cause: error.to_string(),
     })?;
-    Ok((Rule::Replace { pattern, replacement: replacement.to_owned(), case }, rest))
+    let replacement = parse_replacement(replacement, &pattern)
+        .ok_or_else(|| MappingError::Replacement(replacement.to_owned()))?;
+    Ok((Rule::Replace { pattern, replacement, case }, rest))
 }
 
 fn behind_comma(rest: &str) -> Option<&str> {
@@ -123,30 +137,50 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// Java's replacement texts: `$1` is a group, a backslash takes the next character as it is, and a group
-/// that there is not stays as it stands.
-fn expand(replacement: &str, found: &Captures<'_>) -> String {
-    let mut text = String::new();
+/// Parses Java's replacement syntax: `$1` and `${name}` are groups, and a backslash escapes the next
+/// character. `None` where Java would throw, which makes Kafka refuse every client that the rule matches.
+fn parse_replacement(replacement: &str, pattern: &Regex) -> Option<Vec<Part>> {
+    let groups = pattern.captures_len();
+    let mut parts = Vec::new();
     let mut rest = replacement.chars().peekable();
     while let Some(c) = rest.next() {
-        match c {
-            '\\' => text.extend(rest.next()),
+        parts.push(match c {
+            '\\' => Part::Literal(rest.next()?),
+            '$' if rest.next_if_eq(&'{').is_some() => {
+                let name: String = std::iter::from_fn(|| rest.next_if(|c| *c != '}')).collect();
+                rest.next()?;
+                Part::Group(pattern.capture_names().position(|known| known == Some(&name))?)
+            }
             '$' => {
+                rest.peek().filter(|c| c.is_ascii_digit())?;
                 let mut group = None;
                 while let Some(digit) = rest.peek().and_then(|c| c.to_digit(10)) {
                     let longer = group.unwrap_or(0) * 10 + digit as usize;
-                    if longer >= found.len() {
+                    if longer >= groups {
                         break;
                     }
                     group = Some(longer);
                     rest.next();
                 }
                 match group {
-                    Some(group) => text.push_str(found.get(group).map_or("", |m| m.as_str())),
-                    None => text.push('$'),
+                    Some(group) => Part::Group(group),
+                    // Kafka keeps the number of a missing group as text, if the pattern has any group.
+                    None if groups > 1 => Part::Literal('$'),
+                    None => return None,
                 }
             }
-            other => text.push(other),
+            other => Part::Literal(other),
+        });
+    }
+    Some(parts)
+}
+
+fn expand(replacement: &[Part], found: &Captures<'_>) -> String {
+    let mut text = String::new();
+    for part in replacement {
+        match *part {
+            Part::Literal(c) => text.push(c),
+            Part::Group(group) => text.push_str(found.get(group).map_or("", |m| m.as_str())),
         }
     }
     text
@@ -182,6 +216,20 @@ mod tests {
         assert_eq!(rules.apply("CN=a,O=b").as_deref(), Some("a/x$9"));
         assert_eq!(rules.apply("O=b"), None);
         assert_eq!(rules.apply("x CN=a,O=b"), None, "all of the name has to match");
+    }
+
+    #[test]
+    fn a_dollar_sign_refers_to_a_group_or_is_escaped() {
+        let user = |replacement: &str| {
+            let rules = MappingRules::parse(&format!("RULE:^CN=(?<cn>.*)$/{replacement}/"));
+            rules.ok()?.apply("CN=orders")
+        };
+        assert_eq!(user(r"\$$1").as_deref(), Some("$orders"));
+        assert_eq!(user("svc-${cn}").as_deref(), Some("svc-orders"));
+        for illegal in ["$$1", "$1$", "$x", "${other}", "${cn", "${1}"] {
+            assert_eq!(user(illegal), None, "{illegal}");
+        }
+        assert!(MappingRules::parse("RULE:^CN=.*$/$1/").is_err(), "the pattern has no group");
     }
 
     #[test]

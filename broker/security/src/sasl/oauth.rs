@@ -1,7 +1,7 @@
 //! OAUTHBEARER (RFC 7628, KIP-768): a signed token says who it is.
 //!
 //! Owns: the messages, the keys that sign (a JWKS), and what a token has to say. Never: fetches keys.
-//! Invariants: no token passes without a signature of a known key by a known algorithm, an end, and the
+//! Invariants: no token passes without a signature of a known key by a known algorithm, `exp`, `iat`, and the
 //! audience and issuer that are asked for; one that is for somebody else passes only where that was allowed;
 //! without rules there are no tokens.
 
@@ -45,6 +45,8 @@ pub enum TokenError {
     Signature,
     #[error("it has no end")]
     NoEnd,
+    #[error("it has no valid `iat` claim")]
+    NoIssueTime,
     #[error("it has expired")]
     Expired,
     #[error("it does not hold yet")]
@@ -214,8 +216,15 @@ impl TokenRules {
         if now_ms >= end.saturating_add(self.skew_ms) {
             return Err(TokenError::Expired);
         }
-        if time("nbf").is_some_and(|from| now_ms.saturating_add(self.skew_ms) < millis(from)) {
-            return Err(TokenError::NotYet);
+        if !time("iat").is_some_and(|issued| issued >= 0.0) {
+            return Err(TokenError::NoIssueTime);
+        }
+        match claims.get("nbf").filter(|from| !from.is_null()).map(Value::as_f64) {
+            Some(None) => return Err(TokenError::Malformed),
+            Some(Some(from)) if now_ms.saturating_add(self.skew_ms) < millis(from) => {
+                return Err(TokenError::NotYet);
+            }
+            _ => {}
         }
         let is_ours = |of: &Value| self.audiences.iter().any(|ours| of.as_str() == Some(ours));
         let for_us = match claims.get("aud") {
@@ -233,7 +242,9 @@ impl TokenRules {
         if self.issuer.is_some() && text("iss") != self.issuer.as_deref() {
             return Err(TokenError::Issuer);
         }
-        let user = text(&self.subject_claim).filter(|user| !user.trim().is_empty());
+        // Java's `trim`: other Unicode spaces stay, so they cannot turn one user into another.
+        let user = text(&self.subject_claim).map(|user| user.trim_matches(|c| c <= ' '));
+        let user = user.filter(|user| !user.trim().is_empty());
         let user = user.ok_or(TokenError::Subject)?.to_owned();
         Ok(Identity { user, expires_ms: Some(end), is_delegated: false })
     }
@@ -339,7 +350,8 @@ mod tests {
     }
 
     fn claims() -> Value {
-        json!({"sub": "ann", "aud": ["x", "kafka"], "iss": "https://issuer", "exp": NOW / 1000 + 60})
+        json!({"sub": "ann", "aud": ["x", "kafka"], "iss": "https://issuer", "exp": NOW / 1000 + 60,
+               "iat": NOW / 1000})
     }
 
     #[test]
@@ -354,6 +366,10 @@ mod tests {
             ("exp", json!(null), TokenError::NoEnd),
             ("exp", json!(NOW / 1000 - 30), TokenError::Expired),
             ("nbf", json!(NOW / 1000 + 31), TokenError::NotYet),
+            ("nbf", json!("tomorrow"), TokenError::Malformed),
+            ("iat", json!(null), TokenError::NoIssueTime),
+            ("iat", json!("today"), TokenError::NoIssueTime),
+            ("iat", json!(-1), TokenError::NoIssueTime),
             ("aud", json!("other"), TokenError::Audience),
             ("iss", json!("https://other"), TokenError::Issuer),
             ("sub", json!(" "), TokenError::Subject),
@@ -373,6 +389,16 @@ mod tests {
         }
         let other = Issuer::new().token(&header, &claims());
         assert_eq!(rules.verify(&other, NOW), Err(TokenError::Signature));
+    }
+
+    #[test]
+    fn the_subject_is_trimmed_as_in_java() {
+        for (subject, user) in [(" orders\t", "orders"), ("a b", "a b"), ("\u{a0}a", "\u{a0}a")] {
+            let mut claims = claims();
+            claims["sub"] = json!(subject);
+            let identity = Issuer::new().rules().check(claims.as_object().unwrap(), NOW);
+            assert_eq!(identity.unwrap().user, user);
+        }
     }
 
     #[test]
