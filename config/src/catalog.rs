@@ -12,6 +12,7 @@ use crate::key::{ConfigKey, Scope};
 use crate::nearest;
 
 mod client_metrics;
+mod dynamic_only;
 mod group;
 mod group_defaults;
 mod groups;
@@ -36,6 +37,9 @@ pub use synonyms::{broker_default_of_group_key, broker_default_of_topic_key, syn
 
 /// What the names of our own keys start with.
 pub const OTTLA_PREFIX: &str = "ottla.";
+
+/// The JVM property by which `KAFKA_OPTS` names a JAAS file.
+pub(crate) const JAAS_FILE_PROPERTY: &str = "java.security.auth.login.config";
 
 /// The tables, in the order in which the reference shows them.
 const AREAS: &[(&str, &[ConfigKey])] = &[
@@ -93,6 +97,14 @@ pub fn nearest_name(scope: Scope, name: &str) -> Option<&'static str> {
 pub fn listener_override(name: &str) -> Option<&'static ConfigKey> {
     let (_, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
     lookup(Scope::Broker, rest).or_else(|| lookup(Scope::Broker, rest.split_once('.')?.1))
+}
+
+/// The declaration behind any name that a running broker knows: a broker key, a listener's override of
+/// one, or a key that exists only as a dynamic config.
+pub fn broker_key(name: &str) -> Option<&'static ConfigKey> {
+    lookup(Scope::Broker, name)
+        .or_else(|| listener_override(name))
+        .or_else(|| dynamic_only::KEYS.iter().find(|key| key.name == name))
 }
 
 /// Whether the name belongs to a plugin that Kafka would hand it to, and that Ottla does not have.

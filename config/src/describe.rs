@@ -8,6 +8,7 @@ use crate::catalog::{self, broker_default_of_group_key, broker_default_of_topic_
 use crate::error::ConfigError;
 use crate::key::{ConfigKey, Scope, UpdateMode, Visibility};
 use crate::layers::{ConfigLayers, Values};
+use crate::secret::redacted;
 use crate::topic;
 use crate::typed::Typed;
 use crate::value::{Kind, Value};
@@ -117,15 +118,15 @@ fn broker_entry(
     value: Option<String>,
     wanted: impl Fn(ConfigSource) -> bool,
 ) -> DescribedConfig {
-    let key = catalog::lookup(Scope::Broker, name);
-    let base = key.or_else(|| catalog::listener_override(name));
+    let base = catalog::broker_key(name);
+    let key = base.filter(|key| key.name == name);
     let kind = base.map_or(Kind::Unknown, |key| key.kind);
     let mut synonyms = broker_synonyms(layers, name, kind);
     synonyms.retain(|synonym| wanted(synonym.source));
     let update = base.map_or(UpdateMode::ReadOnly, |key| key.update);
     DescribedConfig {
         name: name.to_owned(),
-        value: value.filter(|_| !kind.is_sensitive()),
+        value: value.filter(|_| !kind.is_sensitive()).map(|text| redacted(name, &text)),
         source: synonyms.first().map_or(ConfigSource::Default, |first| first.source),
         read_only: update == UpdateMode::ReadOnly,
         sensitive: kind.is_sensitive(),
@@ -172,7 +173,7 @@ fn broker_names(name: &str) -> Vec<&str> {
 }
 
 fn synonym(name: &str, text: Option<&str>, source: ConfigSource, kind: Kind) -> Synonym {
-    let value = text.filter(|_| !kind.is_sensitive()).map(str::to_owned);
+    let value = text.filter(|_| !kind.is_sensitive()).map(|text| redacted(name, text));
     Synonym { name: name.to_owned(), value, source }
 }
 

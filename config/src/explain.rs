@@ -5,9 +5,9 @@
 //! command line does both. Invariant: a sensitive value is never in an answer.
 
 use crate::catalog;
+use crate::ignored;
 use crate::key::{ConfigKey, Effect, Importance, Scope};
 use crate::loader::{Loaded, Origin};
-use crate::remote::plugin;
 use crate::value::Kind;
 
 /// One value that somebody set.
@@ -26,12 +26,7 @@ pub fn set_values(loaded: &Loaded) -> impl Iterator<Item = SetValue<'_>> {
     loaded.values.iter().filter_map(|(name, text)| {
         let key = catalog::lookup(Scope::Broker, name).or_else(|| catalog::listener_override(name));
         let kind = key.map_or(Kind::Unknown, |key| key.kind);
-        let without_effect = match key.map(|key| key.effect) {
-            Some(Effect::Accepted { reason }) => Some(reason),
-            Some(Effect::Used) => None,
-            None if plugin::is_read(name) => None,
-            None => Some(catalog::reason::JAVA_CLASSES),
-        };
+        let without_effect = ignored::reason_without_effect(name, &loaded.values);
         Some(SetValue {
             name,
             value: (!kind.is_sensitive()).then_some(text),

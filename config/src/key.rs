@@ -64,7 +64,45 @@ pub enum Effect {
     /// It changes what Ottla does.
     Used,
     /// It is taken, kept and described as Kafka does, and changes nothing, for this reason.
-    Accepted { reason: &'static str },
+    Accepted { reason: Reason },
+}
+
+/// What an operator who relies on an ignored key puts at risk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Impact {
+    /// Only tuning, or a component that Ottla does not need.
+    None,
+    /// Authentication, authorization, encryption, policies or quotas.
+    Security,
+    /// Where data is stored, or whether it is kept and available.
+    Data,
+}
+
+/// Why a key has no effect. Every constructor names an [`Impact`], so no key can be ignored without one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Reason {
+    pub text: &'static str,
+    pub impact: Impact,
+    /// The values that ask for what Ottla does anyway; if empty, that is the key's default.
+    pub satisfied_by: &'static [&'static str],
+}
+
+impl Reason {
+    pub(crate) const fn harmless(text: &'static str) -> Self {
+        Self { text, impact: Impact::None, satisfied_by: &[] }
+    }
+
+    pub(crate) const fn security(text: &'static str) -> Self {
+        Self { text, impact: Impact::Security, satisfied_by: &[] }
+    }
+
+    pub(crate) const fn data(text: &'static str) -> Self {
+        Self { text, impact: Impact::Data, satisfied_by: &[] }
+    }
+
+    pub(crate) const fn satisfied_by(self, values: &'static [&'static str]) -> Self {
+        Self { satisfied_by: values, ..self }
+    }
 }
 
 /// One key: the only place where its facts stand.
@@ -196,7 +234,7 @@ impl ConfigKey {
         Self { effect: Effect::Used, doc, ..self }
     }
 
-    pub(crate) const fn accepted(self, reason: &'static str) -> Self {
+    pub(crate) const fn accepted(self, reason: Reason) -> Self {
         Self { effect: Effect::Accepted { reason }, ..self }
     }
 }
@@ -206,7 +244,7 @@ impl ConfigKey {
     pub fn documentation(&self) -> String {
         match self.effect {
             Effect::Used => self.doc.to_owned(),
-            Effect::Accepted { reason } => format!("No effect in Ottla: {reason}"),
+            Effect::Accepted { reason } => format!("No effect in Ottla: {}", reason.text),
         }
     }
 

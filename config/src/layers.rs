@@ -12,6 +12,7 @@ use std::fmt;
 use crate::catalog::{self, synonyms};
 use crate::error::ConfigError;
 use crate::key::{Scope, UpdateMode};
+use crate::providers::has_placeholder;
 use crate::secret::Shown;
 
 /// What a new cluster records as dynamic defaults of all brokers: with eligible leader replicas
@@ -58,10 +59,15 @@ impl ConfigLayers {
     }
 
     /// The values in force, without defaults.
+    ///
+    /// A dynamic value with a placeholder is skipped. The controller refuses new ones, but the metadata may
+    /// hold older ones, whose literal text must not become a password.
     pub fn effective(&self) -> Values {
         let mut effective = self.static_values.clone();
         for layer in [&self.dynamic_default, &self.dynamic_broker] {
-            let layer = layer.iter().filter(|(name, text)| !is_invalid_group_default(name, text));
+            let layer = layer.iter().filter(|(name, text)| {
+                !is_invalid_group_default(name, text) && !has_placeholder(text)
+            });
             for (name, _) in layer.clone() {
                 for synonym in synonyms(name) {
                     effective.remove(synonym);
@@ -153,6 +159,14 @@ mod tests {
             ConfigLayers::check_dynamic(&layers.dynamic_default, DynamicTarget::AllBrokers);
         assert!(checked.unwrap_err().to_string().contains(name));
         assert_eq!(layers.effective(), layers.static_values);
+    }
+
+    #[test]
+    fn a_stored_placeholder_never_becomes_a_value() {
+        const KEY: &str = "listener.name.a.plain.sasl.jaas.config";
+        let mut layers = ConfigLayers::from_static(values(&[(KEY, "from the file")]));
+        layers.dynamic_broker = values(&[(KEY, "x required user_admin=\"${env:PASSWORD}\";")]);
+        assert_eq!(layers.effective()[KEY], "from the file");
     }
 
     #[test]

@@ -13,7 +13,7 @@
 //! configuration errors.
 //!
 //! Never: reads the environment, files, clocks or the network (all of it is passed in), keeps
-//! global mutable state, or depends on another crate of the workspace.
+//! global mutable state, or depends on a crate of the workspace other than `expressions`.
 //!
 //! Invariants: a key is declared exactly once per scope; a typed struct is only made from checked
 //! values; no input makes this crate panic.
@@ -26,12 +26,14 @@ pub mod console;
 pub mod describe;
 pub mod error;
 pub mod explain;
+pub mod ignored;
 pub mod key;
 pub mod layers;
 pub mod listener;
 pub mod loader;
 pub mod nearest;
 pub mod properties;
+pub mod providers;
 pub mod quorum;
 pub mod reference;
 pub mod remote;

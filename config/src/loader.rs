@@ -1,7 +1,7 @@
 //! From files, environment and command line to one map of values, each with its origin.
 //!
-//! Owns: the order default < file < environment < `--set`, names of environment variables, units,
-//! and the sentences for what is unknown, ignored or wrong.
+//! Owns: the order default < file < environment < `--set`, names of environment variables, placeholders,
+//! units, and the sentences for what is unknown, ignored or wrong.
 //! Never: opens a file or reads the environment; the caller passes both in.
 //! Invariants: no input panics; every value in [`Loaded`] has an origin and passed its key's check.
 
@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use crate::broker::BrokerConfig;
 use crate::catalog::{self, OTTLA_PREFIX};
 use crate::error::ConfigError;
-use crate::key::{ConfigKey, Effect, Scope};
+use crate::key::{ConfigKey, Scope};
 use crate::layers::{ConfigLayers, Values};
 use crate::properties::{self, Slip};
-use crate::remote::plugin;
-use crate::secret::Shown;
-use crate::{listener, units};
+use crate::providers::{self, Lookup, Providers};
+use crate::secret::{Shown, key_part};
+use crate::{ignored, listener, units};
 
 mod environment;
 mod names;
@@ -32,6 +32,8 @@ pub struct Sources {
     pub environment_of: EnvironmentOf,
     /// Texts of `--set`, each `key=value`; a later one wins.
     pub settings: Vec<String>,
+    /// Where config providers find their values.
+    pub lookup: Lookup,
 }
 
 /// Whose settings an environment holds.
@@ -98,6 +100,10 @@ pub struct Loaded {
     pub origins: BTreeMap<String, Origin>,
     /// What a user should know and nothing is wrong with.
     pub notes: Vec<String>,
+    /// The values that contained placeholders, as they were written.
+    pub unresolved: Values,
+    /// Unknown names that look like security or data settings, or like misspelt keys.
+    pub unknown: BTreeMap<String, Origin>,
 }
 
 impl fmt::Debug for Loaded {
@@ -113,7 +119,50 @@ impl fmt::Debug for Loaded {
 impl Loaded {
     /// The static layer of a broker.
     pub fn layers(&self) -> ConfigLayers {
-        ConfigLayers::from_static(self.values.clone())
+        ConfigLayers::from_static(self.with_unknown_names())
+    }
+
+    /// Unknown names are kept without their values: DescribeConfigs lists them as Kafka does, which is how
+    /// `doctor` finds them.
+    fn with_unknown_names(&self) -> Values {
+        let mut values = self.values.clone();
+        values.extend(self.unknown.keys().map(|name| (name.clone(), String::new())));
+        values
+    }
+
+    /// One line for each ignored setting that affects security or data, and for each probable mistake.
+    pub fn warnings(&self) -> Vec<String> {
+        let at = |name: &str, text: String| match self
+            .origins
+            .get(name)
+            .or_else(|| self.unknown.get(name))
+        {
+            Some(origin) => format!("{origin}: {text}"),
+            None => text,
+        };
+        let found = ignored::warnings(&self.with_unknown_names());
+        let mut lines: Vec<String> = found.iter().map(|it| at(&it.name, it.to_string())).collect();
+        let others = self.misspelt().filter(|(name, _)| found.iter().all(|it| it.name != *name));
+        lines.extend(others.map(|(_, problem)| problem.to_string()));
+        for (name, text) in &self.values {
+            let is_secret = key_of(name).is_some_and(KeyOf::is_secret);
+            if is_secret && !self.unresolved.contains_key(name) && has_shell_variable(text) {
+                let advice = "contains ${NAME}, which is used literally; to read an environment variable, \
+                              write ${env:NAME} and declare the provider in config.providers";
+                lines.push(at(name, format!("{name} {advice}")));
+            }
+        }
+        lines
+    }
+
+    /// The unknown names in the file that closely resemble a key. They do not stop a broker, as in Kafka.
+    pub fn misspelt(&self) -> impl Iterator<Item = (&str, LoadProblem)> {
+        let in_file =
+            self.unknown.iter().filter(|(_, origin)| matches!(origin, Origin::File { .. }));
+        in_file.filter_map(|(name, origin)| {
+            let sentence = names::did_you_mean(name, &ignored::intended_key(name)?);
+            Some((name.as_str(), LoadProblem { origin: origin.clone(), sentence }))
+        })
     }
 
     /// The typed configuration of these values.
@@ -133,6 +182,12 @@ impl Loaded {
             RefusedConfig { error, set_at }
         })
     }
+}
+
+/// Whether a template variable such as `${PASSWORD}` was left unexpanded.
+fn has_shell_variable(text: &str) -> bool {
+    let is_name = |name: &str| !name.is_empty() && name.chars().all(is_name_character);
+    text.split("${").skip(1).any(|rest| rest.split_once('}').is_some_and(|(name, _)| is_name(name)))
 }
 
 fn is_name_character(c: char) -> bool {
@@ -222,6 +277,7 @@ pub fn load(sources: &Sources) -> Result<Loaded, LoadError> {
     }
     let environment = environment::read(&sources.environment, sources.environment_of);
     loading.notes.extend(environment.note());
+    loading.unknown.extend(environment.unknown);
     loading.problems.extend(environment.problems);
     environment.settings.into_iter().for_each(|setting| loading.add(setting));
     for text in &sources.settings {
@@ -230,6 +286,7 @@ pub fn load(sources: &Sources) -> Result<Loaded, LoadError> {
             Err(problem) => loading.problems.push(problem),
         }
     }
+    loading.resolve_placeholders(sources.lookup);
     loading.finish()
 }
 
@@ -252,11 +309,14 @@ fn read_properties(file: &SourceFile) -> Result<Vec<Setting>, LoadProblem> {
 
 fn command_line(text: &str) -> Result<Setting, LoadProblem> {
     let Some((name, value)) = text.split_once('=') else {
-        let sentence = format!("`{text}` has no value; write --set key=value");
+        let sentence = format!("`{}` has no value; write --set key=value", key_part(text));
         return Err(LoadProblem { origin: Origin::CommandLine, sentence });
     };
     let origin = Origin::CommandLine;
-    Ok(Setting { name: name.trim().to_owned(), text: value.to_owned(), origin, slip: None })
+    // In `key:pass=word` the name would hold a part of the password.
+    let name =
+        if key_of(name.trim()).is_some() { name.trim().to_owned() } else { key_part(name.trim()) };
+    Ok(Setting { name, text: value.to_owned(), origin, slip: None })
 }
 
 #[derive(Default)]
@@ -267,6 +327,8 @@ struct Loading {
     problems: Vec<LoadProblem>,
     /// Names in the file that no key has and nobody meant for us.
     strangers: Vec<String>,
+    unresolved: Values,
+    unknown: BTreeMap<String, Origin>,
 }
 
 impl Loading {
@@ -274,6 +336,11 @@ impl Loading {
         let Some(key) = key_of(&setting.name) else {
             match names::refusal(&setting.name, &setting.origin) {
                 Some(sentence) => self.refuse(setting.origin, sentence),
+                None if names::is_suspicious(&setting.name)
+                    || ignored::intended_key(&setting.name).is_some() =>
+                {
+                    self.unknown.insert(setting.name, setting.origin);
+                }
                 None => self.strangers.push(setting.name),
             }
             return;
@@ -288,12 +355,45 @@ impl Loading {
                 return;
             }
         }
+        self.unresolved.remove(&setting.name);
+        if providers::has_placeholder(&setting.text) && !providers::is_provider_key(&setting.name) {
+            // A later source may still override the value or declare its provider.
+            self.origins.insert(setting.name.clone(), setting.origin);
+            self.unresolved.insert(setting.name, setting.text);
+            return;
+        }
         match key.text(&setting.text) {
             Ok(text) => {
                 self.origins.insert(setting.name.clone(), setting.origin);
                 self.values.insert(setting.name, text);
             }
             Err(sentence) => self.refuse(setting.origin, sentence),
+        }
+    }
+
+    fn resolve_placeholders(&mut self, lookup: Lookup) {
+        for (name, written) in self.unresolved.clone() {
+            let (Some(key), Some(origin)) = (key_of(&name), self.origins.get(&name).cloned())
+            else {
+                continue;
+            };
+            // The key's own message would repeat the resolved value.
+            let invalid = |_| {
+                format!(
+                    "{name}: the value that its placeholder resolves to is not valid for this key"
+                )
+            };
+            let resolved = Providers(&self.values).resolve(&written, lookup);
+            let resolved = resolved.map_err(|cause| format!("{name}: {cause}"));
+            match resolved.and_then(|text| key.text(&text).map_err(invalid)) {
+                Ok(text) => drop(self.values.insert(name, text)),
+                Err(sentence) => self.refuse(origin, sentence),
+            }
+            // A variable that a placeholder reads is not ignored.
+            for placeholder in providers::placeholders(&written) {
+                let read = Origin::Environment { variable: placeholder.key.to_owned() };
+                self.unknown.retain(|_, origin| *origin != read);
+            }
         }
     }
 
@@ -305,9 +405,10 @@ impl Loading {
         if !self.problems.is_empty() {
             return Err(LoadError { problems: self.problems });
         }
-        self.notes.extend(notes_without_effect(&self.origins));
+        self.notes.extend(notes_without_effect(&self.origins, &self.values));
         self.derive_listeners();
-        Ok(Loaded { values: self.values, origins: self.origins, notes: self.notes })
+        let Self { values, origins, notes, unresolved, unknown, .. } = self;
+        Ok(Loaded { values, origins, notes, unresolved, unknown })
     }
 
     /// Whoever only says what clients are told means the same ports here, as in images of Kafka.
@@ -359,19 +460,13 @@ impl KeyOf {
     }
 }
 
-/// One line for each set key that does nothing here.
-fn notes_without_effect(origins: &BTreeMap<String, Origin>) -> Vec<String> {
+/// One line for each set key that does nothing here and is not worth a warning.
+fn notes_without_effect(origins: &BTreeMap<String, Origin>, values: &Values) -> Vec<String> {
     origins
         .iter()
+        .filter(|(name, _)| ignored::of_name(name, values).is_none())
         .filter_map(|(name, origin)| {
-            let key = catalog::lookup(Scope::Broker, name);
-            let key = key.or_else(|| catalog::listener_override(name));
-            let reason = match key.map(|key| key.effect) {
-                Some(Effect::Used) => return None,
-                Some(Effect::Accepted { reason }) => reason,
-                None if plugin::is_read(name) => return None,
-                None => catalog::reason::JAVA_CLASSES,
-            };
+            let reason = ignored::reason_without_effect(name, values)?;
             Some(format!("{origin}: {name} has no effect in Ottla: {reason}"))
         })
         .collect()

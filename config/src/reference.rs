@@ -5,7 +5,7 @@
 use std::fmt::Write as _;
 
 use crate::catalog;
-use crate::key::{ConfigKey, Effect, Scope, Visibility};
+use crate::key::{ConfigKey, Effect, Impact, Scope, Visibility};
 
 const HEAD: &str = "# Configuration reference
 
@@ -13,7 +13,8 @@ const HEAD: &str = "# Configuration reference
 
 Names, types, defaults and bounds are Apache Kafka 4.4's; keys of Ottla's own begin with `ottla.`.
 Keys in the last list of an area are accepted, kept and described, and have no effect, each for the
-reason that stands there.
+reason that stands there. Those marked **security** or **data** cause a warning at startup, in
+`ottla config check` and in `ottla doctor`, unless their value asks for what Ottla does anyway.
 ";
 
 /// The whole document.
@@ -55,9 +56,10 @@ fn row(text: &mut String, key: &ConfigKey) {
 
 /// One paragraph for each reason.
 fn without_effect(text: &mut String, keys: &[ConfigKey]) {
-    let mut reasons: Vec<(&str, Vec<&str>)> = Vec::new();
+    let mut reasons: Vec<((&str, Impact), Vec<&str>)> = Vec::new();
     for key in keys.iter().filter(|key| key.visibility == Visibility::Public) {
         let Effect::Accepted { reason } = key.effect else { continue };
+        let reason = (reason.text, reason.impact);
         match reasons.iter_mut().find(|(known, _)| *known == reason) {
             Some((_, names)) => names.push(key.name),
             None => reasons.push((reason, vec![key.name])),
@@ -66,9 +68,14 @@ fn without_effect(text: &mut String, keys: &[ConfigKey]) {
     if !reasons.is_empty() {
         text.push_str("\nWithout effect:\n\n");
     }
-    for (reason, names) in reasons {
+    for ((reason, impact), names) in reasons {
+        let mark = match impact {
+            Impact::None => "",
+            Impact::Security => "**security**: ",
+            Impact::Data => "**data**: ",
+        };
         let names: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
-        let _ = writeln!(text, "- {reason} {}", names.join(", "));
+        let _ = writeln!(text, "- {mark}{reason} {}", names.join(", "));
     }
 }
 

@@ -6,7 +6,6 @@
 use std::fmt;
 
 use crate::catalog;
-use crate::key::Scope;
 use crate::layers::Values;
 
 /// What stands in the place of a secret.
@@ -41,7 +40,8 @@ impl fmt::Debug for Shown<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut map = f.debug_map();
         for (name, text) in self.0 {
-            map.entry(name, if is_sensitive(name) { &HIDDEN } else { text });
+            let text = if is_sensitive(name) { HIDDEN.to_owned() } else { redacted(name, text) };
+            map.entry(name, &text);
         }
         map.finish()
     }
@@ -51,8 +51,44 @@ impl fmt::Debug for Shown<'_> {
 /// name that nobody knows: it may be a plugin's password.
 #[must_use]
 pub fn is_sensitive(name: &str) -> bool {
-    let key = catalog::lookup(Scope::Broker, name).or_else(|| catalog::listener_override(name));
-    key.is_none_or(|key| key.kind.is_sensitive())
+    catalog::broker_key(name).is_none_or(|key| key.kind.is_sensitive())
+}
+
+/// The value of a key that is not sensitive, without the credentials that a URL may contain.
+#[must_use]
+pub fn redacted(name: &str, text: &str) -> String {
+    if name.ends_with(".url") { redacted_url(text) } else { text.to_owned() }
+}
+
+/// Hides the user information of a URL, and the query parameters that look like credentials.
+#[must_use]
+pub fn redacted_url(url: &str) -> String {
+    const CREDENTIALS: [&str; 7] = ["auth", "code", "key", "pass", "secret", "sig", "token"];
+    let Some((scheme, rest)) = url.split_once("://").filter(|(scheme, _)| *scheme != "file") else {
+        return url.to_owned();
+    };
+    // Up to the last `@`: people paste passwords without escaping `/`, `?` or `@`.
+    let rest = rest
+        .rsplit_once('@')
+        .map_or_else(|| rest.to_owned(), |(_, host)| format!("{HIDDEN}@{host}"));
+    let Some((address, query)) = rest.split_once('?') else { return format!("{scheme}://{rest}") };
+    let hide = |parameter: &str| match parameter.split_once('=') {
+        Some((name, _)) if CREDENTIALS.iter().any(|word| name.to_lowercase().contains(word)) => {
+            format!("{name}={HIDDEN}")
+        }
+        _ => parameter.to_owned(),
+    };
+    format!("{scheme}://{address}?{}", query.split('&').map(hide).collect::<Vec<_>>().join("&"))
+}
+
+/// The part of a malformed `KEY=VALUE` argument that an error may repeat: the rest may be a password.
+#[must_use]
+pub fn key_part(argument: &str) -> String {
+    let is_key = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    match argument.find(|c| !is_key(c)) {
+        Some(end) => format!("{}…", &argument[..end]),
+        None => argument.to_owned(),
+    }
 }
 
 #[cfg(test)]

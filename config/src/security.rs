@@ -59,6 +59,8 @@ pub struct PeerConfig {
     /// Whether a broker has to prove that it is one where there is no such secret; where nobody says so, the
     /// cluster knows.
     pub is_proof_required: Option<bool>,
+    /// Whether a new cluster with an authorizer may form without authentication between brokers.
+    pub allows_unauthenticated: bool,
 }
 
 /// The secret that the brokers of a cluster share.
@@ -214,6 +216,7 @@ impl SecurityConfig {
                     true => Some(typed.boolean(SECRET_REQUIRED)?),
                     false => None,
                 },
+                allows_unauthenticated: typed.boolean("ottla.cluster.allow.unauthenticated")?,
             },
             audit: AuditConfig::from_typed(typed)?,
             quota_windows: (

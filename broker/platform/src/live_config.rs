@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use ottla_config::layers::Values;
-use ottla_config::{BrokerConfig, ConfigError, ConfigLayers};
+use ottla_config::{BrokerConfig, ConfigError, ConfigLayers, ignored, providers};
 use tokio::sync::watch;
 
 /// A configuration with the layers it was made from.
@@ -51,10 +51,31 @@ impl LiveConfig {
     /// # Errors
     /// The values do not make a configuration; the old one stays.
     pub fn set_dynamic(&self, default: Values, broker: Values) -> Result<(), ConfigError> {
-        let mut layers = self.get().layers.clone();
+        let before = self.get();
+        let mut layers = before.layers.clone();
         layers.dynamic_default = default;
         layers.dynamic_broker = broker;
+        if layers != before.layers {
+            warn_of_ignored(&before.layers, &layers);
+        }
         self.0.send_replace(Arc::new(Configuration::of(layers)?));
         Ok(())
+    }
+}
+
+/// Logs the dynamic settings that have just become ignored although they affect security or data.
+fn warn_of_ignored(before: &ConfigLayers, after: &ConfigLayers) {
+    let known = ignored::warnings(&before.effective());
+    for warning in ignored::warnings(&after.effective()).iter().filter(|it| !known.contains(it)) {
+        tracing::warn!("dynamic config: {warning}");
+    }
+    for (name, text) in after.dynamic_default.iter().chain(&after.dynamic_broker) {
+        if providers::has_placeholder(text) {
+            tracing::warn!(
+                key = name,
+                "ignoring a dynamic config that contains a placeholder; delete it and set it in the \
+                 broker's own configuration"
+            );
+        }
     }
 }

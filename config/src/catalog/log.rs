@@ -33,7 +33,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("")
         .distinct()
         .per_broker()
-        .accepted(reason::LOG_DIR_HANDLING),
+        .accepted(reason::CORDON),
     broker("log.cleaner.backoff.ms", Long)
         .default("15000")
         .at_least(0)

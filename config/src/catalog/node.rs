@@ -97,7 +97,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .low()
         .internal()
         .accepted(reason::METADATA_LOG),
-    broker("metadata.log.dir", String).high().accepted(reason::METADATA_LOG),
+    broker("metadata.log.dir", String).high().accepted(reason::METADATA_DIR),
     broker("metadata.log.max.record.bytes.between.snapshots", Long)
         .default("20971520")
         .at_least(1)

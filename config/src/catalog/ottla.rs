@@ -16,6 +16,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Where it is noted who comes and does what, as JSON: `stderr`, `file:/PATH` or `topic:NAME`; empty \
          switches it off.",
     ),
+    broker("ottla.cluster.allow.unauthenticated", Boolean).default("false").used(
+        "Lets a new cluster with an authorizer start although its controller listener authenticates nobody. \
+         Anyone who reaches that listener can then join as a broker and bypass all ACLs.",
+    ),
     broker("ottla.cluster.id", String).default("").used(
         "Id of the cluster that this node forms; empty has one drawn. A node that belongs to a cluster keeps \
          that one's.",

@@ -18,7 +18,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1)
         .low()
         .accepted(reason::QUOTA_WINDOWS),
-    broker("client.quota.callback.class", Class).low().accepted(reason::JAVA_CLASSES),
+    broker("client.quota.callback.class", Class).low().accepted(reason::JAVA_SECURITY),
     broker("controller.quota.window.num", Int)
         .default("11")
         .at_least(1)

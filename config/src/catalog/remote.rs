@@ -119,7 +119,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("remote.log.metadata.manager.class.name", String)
         .default(METADATA_MANAGER)
         .non_empty()
-        .accepted(reason::TIER_METADATA),
+        .accepted(reason::TIER_METADATA_CLASS),
     broker("remote.log.metadata.manager.class.path", String).accepted(reason::TIER_METADATA),
     broker("remote.log.metadata.manager.impl.prefix", String)
         .default("rlmm.config.")
@@ -139,12 +139,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .used("Reads of the store at once."),
     broker("remote.log.storage.manager.class.name", String)
         .non_empty()
-        .accepted(reason::TIER_PLUGIN),
+        .accepted(reason::TIER_PLUGIN_CLASS),
     broker("remote.log.storage.manager.class.path", String).accepted(reason::TIER_PLUGIN),
     broker("remote.log.storage.manager.impl.prefix", String)
         .default("rsm.config.")
         .non_empty()
-        .accepted(reason::TIER_PLUGIN),
+        .accepted(reason::TIER_PLUGIN_PREFIX),
     broker("remote.log.storage.system.enable", Boolean).default("false").used(
         "Whether topics may have a second tier in an object store, which \
              `ottla.remote.store` names.",

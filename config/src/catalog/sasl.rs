@@ -8,7 +8,7 @@ use crate::key::{ConfigKey, broker};
 use crate::value::Kind::{Boolean, Class, Double, Int, List, Long, Password, Short, String};
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    broker("sasl.client.callback.handler.class", Class).accepted(reason::JAVA_CLASSES),
+    broker("sasl.client.callback.handler.class", Class).accepted(reason::LOGIN),
     broker("sasl.enabled.mechanisms", List)
         .default("GSSAPI")
         .distinct()
@@ -132,7 +132,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .accepted(reason::LOGIN),
     broker("sasl.oauthbearer.jwt.validator.class", Class)
         .default("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator")
-        .accepted(reason::LOGIN),
+        .accepted(reason::JWT_VALIDATOR),
     broker("sasl.oauthbearer.scope", String).accepted(reason::LOGIN),
     broker("sasl.oauthbearer.scope.claim.name", String)
         .default("scope")
@@ -143,6 +143,6 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .low()
         .used("The claim of a token that is the user's name."),
     broker("sasl.oauthbearer.token.endpoint.url", String).accepted(reason::LOGIN),
-    broker("sasl.server.callback.handler.class", Class).accepted(reason::JAVA_CLASSES),
+    broker("sasl.server.callback.handler.class", Class).accepted(reason::SERVER_CALLBACK),
     broker("sasl.server.max.receive.size", Int).default("524288").used("Longest message of a client that is not authenticated yet."),
 ];

@@ -9,21 +9,21 @@ use crate::value::Kind::{Boolean, Class, Int, List, Long, Password, String, Unkn
 
 pub(super) const KEYS: &[ConfigKey] = &[
     broker("allow.everyone.if.no.acl.found", Unknown).used("Whether everybody may do everything with a resource that has no ACL."),
-    broker("alter.config.policy.class.name", Class).low().accepted(reason::JAVA_CLASSES),
+    broker("alter.config.policy.class.name", Class).low().accepted(reason::JAVA_SECURITY),
     broker("authorizer.class.name", String).default("").non_null().low().used("Who decides about rights: `org.apache.kafka.metadata.authorizer.StandardAuthorizer`, which is built in, or nobody."),
     broker("config.providers", List)
         .default("")
         .distinct()
         .low()
         .cluster_wide()
-        .accepted(reason::JAVA_CLASSES),
+        .used("Aliases of the config providers that resolve `${ALIAS:…}` in the file, the environment and `--set`. Read at startup only."),
     broker("connection.failed.authentication.delay.ms", Int)
         .default("100")
         .at_least(0)
         .low()
         .used("How long somebody waits for the answer who could not be authenticated."),
     broker("connections.max.reauth.ms", Long).default("0").used("After this long a client of SASL has to authenticate again; 0 is never."),
-    broker("create.topic.policy.class.name", Class).low().accepted(reason::JAVA_CLASSES),
+    broker("create.topic.policy.class.name", Class).low().accepted(reason::JAVA_SECURITY),
     broker("delegation.token.expiry.check.interval.ms", Long)
         .default("3600000")
         .at_least(1)
@@ -41,10 +41,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("principal.builder.class", Class)
         .default("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder")
         .per_broker()
-        .accepted(reason::JAVA_CLASSES),
-    broker("security.providers", String).low().accepted(reason::JAVA_CLASSES),
-    broker("ssl.allow.dn.changes", Boolean).default("false").low().accepted(reason::TLS),
-    broker("ssl.allow.san.changes", Boolean).default("false").low().accepted(reason::TLS),
+        .accepted(reason::JAVA_SECURITY),
+    broker("security.providers", String).low().accepted(reason::JAVA_SECURITY),
+    broker("ssl.allow.dn.changes", Boolean).default("false").low().accepted(reason::CERTIFICATE_CHANGES),
+    broker("ssl.allow.san.changes", Boolean).default("false").low().accepted(reason::CERTIFICATE_CHANGES),
     broker("ssl.cipher.suites", List).default("").distinct().per_broker().used("Cipher suites of TLS by Java's names; empty is all that are served."),
     broker("ssl.client.auth", String)
         .default("none")

@@ -39,7 +39,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("group.share.dlq.manager.class.name", String)
         .default("org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager")
         .internal()
-        .accepted(reason::JAVA_CLASSES),
+        .accepted(reason::JAVA_STORAGE),
     broker("group.share.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
@@ -113,7 +113,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("group.share.persister.class.name", String)
         .default("org.apache.kafka.server.share.persister.DefaultStatePersister")
         .internal()
-        .accepted(reason::JAVA_CLASSES),
+        .accepted(reason::JAVA_STORAGE),
     broker("group.share.record.lock.duration.ms", Int)
         .default("30000")
         .between(1_000, 3_600_000)

@@ -60,7 +60,7 @@ fn names_are_kafkas_and_ours() {
             .collect();
         assert_eq!(here, kafka, "{scope:?}");
     }
-    assert_eq!(keys(Scope::Broker).count(), 381 + 15 + group_defaults::KEYS.len());
+    assert_eq!(keys(Scope::Broker).count(), 381 + 16 + group_defaults::KEYS.len());
     assert_eq!(keys(Scope::Topic).count(), 38 + 1);
 }
 
@@ -141,7 +141,7 @@ fn every_key_has_a_sentence() {
         let doc = key.documentation();
         assert!(doc.ends_with('.') && doc.len() > 10 && !doc.contains("  "), "{}: {doc}", key.name);
         if let Effect::Accepted { reason } = key.effect {
-            assert!(doc.ends_with(reason));
+            assert!(doc.ends_with(reason.text));
         }
     }
 }

@@ -155,3 +155,34 @@ fn a_group_shows_the_broker_wide_default_that_it_inherits() {
     assert_eq!(entry.value.as_deref(), Some("earliest"));
     assert_eq!(entry.source, ConfigSource::StaticBroker);
 }
+
+#[test]
+fn replication_throttles_are_read_back() {
+    for name in [
+        "leader.replication.throttled.rate",
+        "follower.replication.throttled.rate",
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+    ] {
+        let set = values(&[(name, "1048576")]);
+        let layers = ConfigLayers {
+            dynamic_broker: set.clone(),
+            dynamic_default: set,
+            ..Default::default()
+        };
+        for entries in [broker(&layers).unwrap(), broker_defaults(&layers)] {
+            let entry = find(entries, name);
+            assert_eq!((entry.value.as_deref(), entry.kind), (Some("1048576"), Kind::Long));
+            assert!(!entry.sensitive && !entry.read_only);
+        }
+    }
+}
+
+#[test]
+fn credentials_in_a_url_are_not_described() {
+    let name = "sasl.oauthbearer.jwks.endpoint.url";
+    let url = "https://ann:s3/cr@et@id.example/keys?appid=1&client_secret=s3cret";
+    let entry = find(broker(&ConfigLayers::from_static(values(&[(name, url)]))).unwrap(), name);
+    let expected = "https://[hidden]@id.example/keys?appid=1&client_secret=[hidden]";
+    assert_eq!(entry.value.as_deref(), Some(expected));
+    assert_eq!(entry.synonyms[0].value.as_deref(), Some(expected));
+}

@@ -51,6 +51,8 @@ const ALSO_OF_CLIENTS: &[&str] = &[
 pub(super) struct Environment {
     pub(super) settings: Vec<Setting>,
     pub(super) problems: Vec<LoadProblem>,
+    /// Unknown names that look like security or data settings.
+    pub(super) unknown: Vec<(String, Origin)>,
     /// Variables that are none of a broker's.
     strangers: Vec<String>,
 }
@@ -104,6 +106,10 @@ impl Environment {
             self.settings.push(Setting { name, text: text.to_owned(), origin, slip });
             return;
         }
+        if of == EnvironmentOf::Broker && text.contains(catalog::JAAS_FILE_PROPERTY) {
+            self.unknown.push((catalog::JAAS_FILE_PROPERTY.to_owned(), origin));
+            return;
+        }
         let refusal = match is_ours {
             true if COMMAND_LINE.contains(&variable) => return,
             true => refusal_of_ours(&name),
@@ -112,6 +118,9 @@ impl Environment {
         };
         match refusal {
             Some(sentence) => self.problems.push(LoadProblem { origin, sentence }),
+            None if of == EnvironmentOf::Broker && names::is_suspicious(&name) => {
+                self.unknown.push((name, origin))
+            }
             None => self.strangers.push(variable.to_owned()),
         }
     }

@@ -8,7 +8,8 @@
 
 use super::{OTTLA_PREFIX, Origin, catalog};
 use crate::key::Scope;
-use crate::nearest;
+use crate::layers::Values;
+use crate::{ignored, nearest};
 
 /// How keys begin that Kafka 4 has no more, and that still stand in many files.
 const DROPPED: &[&str] = &[
@@ -52,6 +53,11 @@ pub(super) fn refusal(name: &str, origin: &Origin) -> Option<String> {
     }
 }
 
+/// Whether ignoring an unknown name may affect security or data.
+pub(super) fn is_suspicious(name: &str) -> bool {
+    ignored::of_name(name, &Values::new()).is_some()
+}
+
 fn is_dropped(name: &str) -> bool {
     DROPPED.iter().any(|dropped| name.starts_with(dropped))
 }
@@ -67,7 +73,7 @@ fn with_unit(name: &str) -> Option<&'static str> {
     UNITS.iter().find_map(key).map(|key| key.name)
 }
 
-fn did_you_mean(name: &str, meant: &str) -> String {
+pub(super) fn did_you_mean(name: &str, meant: &str) -> String {
     format!("no key is named {name}; did you mean {meant}?")
 }
 

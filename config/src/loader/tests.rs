@@ -75,12 +75,12 @@ fn unknown_names_are_refused_with_place_and_nearest_name() {
 
 #[test]
 fn keys_of_strangers_are_told_of_once_and_ignored() {
-    let text = "node.id=1\nlog.message.timestamp.difference.max.ms=9223372036854775807\n\
+    let text = "node.id=1\ninter.broker.protocol.version=3.9\n\
                 confluent.license.topic.replication.factor=1\nzookeeper.session.timeout.ms=1\n";
     let loaded = load(&sources("s.properties", text)).unwrap();
     assert_eq!(loaded.values.len(), 1);
     let expected = "s.properties: ignored, as neither Ottla nor Apache Kafka 4.4 has them: \
-                    log.message.timestamp.difference.max.ms, \
+                    inter.broker.protocol.version, \
                     confluent.license.topic.replication.factor, zookeeper.session.timeout.ms";
     assert_eq!(loaded.notes, [expected]);
 }
@@ -199,6 +199,72 @@ fn keys_without_effect_are_noted() {
 fn keys_of_plugins_and_single_listeners_are_taken() {
     let text = "listener.name.client.ssl.keystore.location=/x\nrsm.config.a=b\n";
     assert_eq!(load(&sources("s.properties", text)).unwrap().notes.len(), 1);
+}
+
+const ENV_PROVIDER: &str = "config.providers=env
+config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
+";
+
+fn with_provider(text: &str) -> Sources {
+    Sources {
+        lookup: providers::tests::FAKE,
+        ..sources("s.properties", &format!("{ENV_PROVIDER}{text}"))
+    }
+}
+
+#[test]
+fn placeholders_are_resolved_in_every_source() {
+    let mut sources =
+        with_provider("ssl.key.password=${env:KAFKA_ADMIN_PASSWORD}\nnode.id=${env:UNSET}\n");
+    let variables =
+        [("KAFKA_BROKER_RACK", "zone-${env:APP_NUMBER}"), ("KAFKA_ADMIN_PASSWORD", "s3cret")];
+    sources.environment = variables.map(|(name, text)| (name.to_owned(), text.to_owned())).to_vec();
+    sources.settings = vec!["num.partitions=${env:APP_NUMBER}".to_owned(), "node.id=2".to_owned()];
+    let loaded = load(&sources).unwrap();
+    let keys = ["ssl.key.password", "broker.rack", "num.partitions", "node.id"];
+    assert_eq!(keys.map(|key| loaded.values[key].as_str()), ["s3cret", "zone-7", "7", "2"]);
+    assert_eq!((loaded.warnings(), &loaded.notes), (Vec::new(), &Vec::new()));
+    assert!(!format!("{loaded:?}").contains("s3cret"));
+}
+
+#[test]
+fn an_unresolved_placeholder_is_refused_without_showing_a_secret() {
+    let text = "delegation.token.secret.key=${env:UNSET}\nnum.partitions=${env:APP_PASSWORD}\n";
+    assert_eq!(
+        load(&with_provider(text)).unwrap_err().to_string(),
+        "s.properties:3: delegation.token.secret.key: cannot resolve ${env:UNSET}: the environment \
+         variable UNSET is not set\ns.properties:4: num.partitions: the value that its placeholder \
+         resolves to is not valid for this key"
+    );
+    assert!(
+        refused("s.properties", "ssl.key.password=${env:A}")
+            .contains("add env to config.providers")
+    );
+}
+
+#[test]
+fn ignored_security_settings_are_warnings_with_their_origin() {
+    let text = "authorizer.class=x\nprincipal.builder.class=x.Y\nssl.key.password=${PASSWORD}\n";
+    let mut sources = sources("s.properties", text);
+    let option = "-Djava.security.auth.login.config=/jaas.conf";
+    sources.environment = vec![("KAFKA_OPTS".to_owned(), option.to_owned())];
+    let loaded = load(&sources).unwrap();
+    assert_eq!(loaded.notes, Vec::<String>::new());
+    let warnings = loaded.warnings();
+    let origins: Vec<&str> = warnings.iter().filter_map(|line| line.split(": ").next()).collect();
+    assert_eq!(
+        origins,
+        ["s.properties:1", "environment KAFKA_OPTS", "s.properties:2", "s.properties:3"]
+    );
+    assert_eq!(loaded.misspelt().map(|(name, _)| name).collect::<Vec<_>>(), ["authorizer.class"]);
+}
+
+#[test]
+fn a_malformed_set_argument_is_not_repeated() {
+    let settings =
+        ["ssl.key.password:s3cret", "ssl.key.password:s3cret=="].map(str::to_owned).to_vec();
+    let error = load(&Sources { settings, ..Sources::default() }).unwrap_err();
+    assert!(error.problems.len() == 2 && !error.to_string().contains("s3cret"), "{error}");
 }
 
 /// What the file that comes with Apache Kafka sets.

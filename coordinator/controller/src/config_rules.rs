@@ -8,8 +8,8 @@ use ottla_config::describe::{self, ConfigSource};
 use ottla_config::key::{Scope, UpdateMode};
 use ottla_config::layers::Values;
 use ottla_config::topic::check_disabling;
-use ottla_config::value::{Kind, Value};
-use ottla_config::{BrokerConfig, ConfigError, TopicConfig, alter, catalog};
+use ottla_config::value::Value;
+use ottla_config::{BrokerConfig, ConfigError, TopicConfig, alter, catalog, providers};
 
 use super::error::ControllerError;
 use super::image::{ConfigResource, MetadataImage};
@@ -209,13 +209,6 @@ fn broker_number(broker: &Values, name: &str) -> Option<i64> {
     }
 }
 
-/// Rates that only exist as dynamic configs (Kafka's `DynamicConfig.Broker`).
-const REPLICATION_QUOTAS: [&str; 3] = [
-    "leader.replication.throttled.rate",
-    "follower.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-];
-
 /// What Apache Kafka lets an administrator change while a broker runs, in vain: it opens a new
 /// listener, but tells its clients of no broker there until the next start.
 const AT_START: [&str; 2] = ["listeners", "listener.security.protocol.map"];
@@ -244,15 +237,19 @@ pub(super) fn check_broker(
         "These security configs can be dynamically updated only per-listener using the listener prefix",
         &|name| name.starts_with("ssl.") && mode(name) == Some(UpdateMode::PerBroker),
     )?;
+    // Resolving them would let an administrator read the broker's files and environment remotely.
+    refuse(
+        "Config providers and their placeholders work only in the broker's own file, environment and \
+         command line; set the value itself, or set these there and restart the broker",
+        &|name| {
+            providers::is_provider_key(name)
+                || values.get(name).is_some_and(|text| providers::has_placeholder(text))
+        },
+    )?;
     for (name, text) in values {
-        let key = catalog::lookup(Scope::Broker, name).or_else(|| catalog::listener_override(name));
-        if let Some(key) = key {
+        // An unchanged value may have been stored under looser rules, and must not block other changes.
+        if let Some(key) = catalog::broker_key(name).filter(|_| named.contains(&name.as_str())) {
             key.parse(text).map_err(|e| invalid_request(&e))?;
-        }
-    }
-    for name in REPLICATION_QUOTAS {
-        if let Some(text) = values.get(name) {
-            Value::parse(name, Kind::Long, text).map_err(|e| invalid_request(&e))?;
         }
     }
     let mut layers = settings.layers(image, settings.node_id);

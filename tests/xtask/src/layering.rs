@@ -47,7 +47,7 @@ const WORDS: &str = "ottla-words";
 /// Who may use whom in what is shipped. Crates under `tests/` may use any.
 const ARROWS: &[(&str, &[&str])] = &[
     (PROTOCOL, &[]),
-    (CONFIG, &[]),
+    (CONFIG, &[EXPRESSIONS]),
     (STORAGE, &[PROTOCOL, CONFIG]),
     (REMOTE, &[PROTOCOL]),
     (EXPRESSIONS, &[]),

@@ -181,6 +181,15 @@ fn broker_rules() {
             (
                 BROKER,
                 "0",
+                "follower.replication.throttled.rate",
+                SET,
+                Some("-1"),
+                InvalidRequest,
+                "Invalid value -1 for configuration follower.replication.throttled.rate: Value must be at least 0",
+            ),
+            (
+                BROKER,
+                "0",
                 "leader.replication.throttled.rate",
                 SET,
                 Some("x"),

@@ -11,6 +11,7 @@ use hyper::client::conn::http1;
 use hyper::header::{ACCEPT, CONNECTION, HOST, USER_AGENT};
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
+use ottla_config::secret::redacted_url;
 use ottla_platform::host::Host;
 use ottla_platform::stream::Stream;
 
@@ -36,11 +37,12 @@ impl Address {
     /// # Errors
     /// What is wrong with it.
     pub(super) fn parse(url: &str) -> Result<Self, String> {
-        let uri = url.parse::<Uri>().map_err(|error| format!("{url} is no URL: {error}"))?;
+        let shown = redacted_url(url);
+        let uri = url.parse::<Uri>().map_err(|error| format!("{shown} is no URL: {error}"))?;
         let (is_https, usual) = match uri.scheme_str() {
             Some("http") => (false, 80),
             Some("https") => (true, 443),
-            _ => return Err(format!("{url}: file:///PATH, https:// and http:// are asked")),
+            _ => return Err(format!("{shown}: file:///PATH, https:// and http:// are asked")),
         };
         let named =
             uri.authority().filter(|of| !of.as_str().contains('@') && !of.host().is_empty());

@@ -1,0 +1,138 @@
+//! Security and data settings that Ottla supports, but that the other settings leave without effect.
+//!
+//! Owns: these rules and their messages. Never: reads a secret; a secret counts as set or not set.
+
+use super::Warning;
+use crate::catalog;
+use crate::key::{ConfigKey, Impact, Scope};
+use crate::layers::Values;
+use crate::listener::{Listener, ListenerRole, Listeners, SecurityProtocol};
+use crate::typed::Typed;
+
+const CLIENT_AUTH: &str = "ssl.client.auth";
+const JAAS: &str = "sasl.jaas.config";
+
+pub(super) fn warnings(values: &Values) -> Vec<Warning> {
+    let text = |name: &str| values.get(name).map_or("", |text| text.trim());
+    let mut found = Vec::new();
+    let mut warn = |name: &str, impact, reason: String| {
+        found.push(Warning { name: name.to_owned(), impact, reason });
+    };
+    if text("authorizer.class.name").is_empty() {
+        let keys = ["super.users", "allow.everyone.if.no.acl.found"];
+        for name in keys.into_iter().filter(|name| values.contains_key(*name)) {
+            let reason = "authorizer.class.name is not set, so every client may do everything.";
+            warn(name, Impact::Security, reason.to_owned());
+        }
+    }
+    if values.contains_key(JAAS) {
+        warn(JAAS, Impact::Security, format!("write listener.name.LISTENER.MECHANISM.{JAAS}."));
+    }
+    const TIERING: &str = "remote.log.storage.system.enable";
+    if !text("ottla.remote.store").is_empty() && !text(TIERING).eq_ignore_ascii_case("true") {
+        warn(
+            "ottla.remote.store",
+            Impact::Data,
+            format!("nothing is uploaded without {TIERING}=true."),
+        );
+    }
+    // Invalid listeners are refused elsewhere.
+    let Ok(listeners) = Listeners::from_typed(Typed::new(Scope::Broker, values)) else {
+        return found;
+    };
+    let has_ssl = listeners.listeners.iter().any(|of| of.protocol == SecurityProtocol::Ssl);
+    if matches!(text(CLIENT_AUTH), "required" | "requested") && !has_ssl {
+        let reason = format!(
+            "it applies to SSL listeners, and there is none; for a SASL_SSL listener write \
+             listener.name.LISTENER.{CLIENT_AUTH}."
+        );
+        warn(CLIENT_AUTH, Impact::Security, reason);
+    }
+    let is_cluster = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"]
+        .iter()
+        .any(|key| !text(key).is_empty());
+    if let Some(reason) = unencrypted_replication(&listeners).filter(|_| is_cluster) {
+        let keys = ["inter.broker.listener.name", "security.inter.broker.protocol"];
+        warn(keys[usize::from(text(keys[0]).is_empty())], Impact::Security, reason);
+    }
+    for name in values.keys() {
+        let reason = catalog::listener_override(name)
+            .and_then(|key| unused_override(name, key, &listeners, values));
+        if let Some(reason) = reason {
+            warn(name, Impact::Security, reason);
+        }
+    }
+    found
+}
+
+const fn has_tls(listener: &Listener) -> bool {
+    matches!(listener.protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
+}
+
+/// Kafka replicates over the inter-broker listener; Ottla replicates over the controller listener.
+fn unencrypted_replication(listeners: &Listeners) -> Option<String> {
+    listeners.of_brokers().find(|of| of.name == listeners.inter_broker && has_tls(of))?;
+    let controller = listeners.listeners.iter().find(|of| of.role == ListenerRole::Controller)?;
+    let name = &controller.name;
+    (!has_tls(controller)).then(|| {
+        format!(
+            "brokers replicate records over the controller listener {name}, which has no TLS; map it \
+             to SSL or SASL_SSL in listener.security.protocol.map."
+        )
+    })
+}
+
+/// Why `listener.name.LISTENER.[MECHANISM.]KEY` is not read.
+fn unused_override(
+    name: &str,
+    key: &ConfigKey,
+    listeners: &Listeners,
+    values: &Values,
+) -> Option<String> {
+    let prefix = name.strip_prefix("listener.name.")?.strip_suffix(key.name)?.trim_end_matches('.');
+    let (written, mechanism) = prefix.split_once('.').unwrap_or((prefix, ""));
+    let (is_tls, is_sasl) = (key.name.starts_with("ssl."), key.name.starts_with("sasl."));
+    let is_session = key.name == "connections.max.reauth.ms";
+    let is_global = matches!(
+        key.name,
+        "ssl.endpoint.identification.algorithm" | "sasl.mechanism.controller.protocol"
+    );
+    if is_global || !(is_tls || is_sasl || is_session) {
+        let matters = super::unknown::impact(key.name) != Impact::None;
+        return matters.then(|| format!("{} cannot be set for one listener.", key.name));
+    }
+    if prefix != prefix.to_lowercase() {
+        return Some(format!(
+            "write listener.name.{}.{}, in lower case.",
+            prefix.to_lowercase(),
+            key.name
+        ));
+    }
+    let is_https = values.get("ottla.http.listener").is_some_and(|it| it.starts_with("https://"));
+    if written == "http" && is_https && is_tls {
+        return None;
+    }
+    let Some(listener) = listeners.listeners.iter().find(|of| of.name.to_lowercase() == written)
+    else {
+        return Some(format!("listeners has no listener named {}.", written.to_uppercase()));
+    };
+    let has_sasl =
+        matches!(listener.protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl);
+    if (is_tls && !has_tls(listener)) || (!is_tls && !has_sasl) {
+        return Some(format!("listener {} uses {}.", listener.name, listener.protocol.name()));
+    }
+    if mechanism.is_empty() {
+        return (key.name == JAAS)
+            .then(|| format!("write listener.name.{written}.MECHANISM.{JAAS}."));
+    }
+    if is_tls {
+        return Some(format!("write listener.name.{written}.{}.", key.name));
+    }
+    const MECHANISMS: &str = "sasl.enabled.mechanisms";
+    let enabled = values
+        .get(&format!("listener.name.{written}.{MECHANISMS}"))
+        .or_else(|| values.get(MECHANISMS));
+    let is_enabled = enabled
+        .is_some_and(|list| list.split(',').any(|it| it.trim().eq_ignore_ascii_case(mechanism)));
+    (!is_enabled).then(|| format!("{} is not in {MECHANISMS}.", mechanism.to_uppercase()))
+}

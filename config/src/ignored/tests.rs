@@ -1,0 +1,74 @@
+//! Tests of which ignored settings are warnings.
+
+use super::*;
+
+const SASL_SSL: &str = "listeners=SASL_SSL://:9092,CONTROLLER://:9093 controller.listener.names=CONTROLLER \
+    listener.security.protocol.map=SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT \
+    security.inter.broker.protocol=SASL_SSL sasl.enabled.mechanisms=PLAIN";
+
+fn warned(settings: &str) -> Vec<String> {
+    let pairs = settings.split_whitespace().filter_map(|pair| pair.split_once('='));
+    let values = pairs.map(|(name, text)| (name.to_owned(), text.to_owned())).collect();
+    warnings(&values).iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn ignored_security_and_data_settings_are_warnings() {
+    for (setting, part) in [
+        ("principal.builder.class=x.Y", "affects security"),
+        ("create.topic.policy.class.name=x.Y", "affects security"),
+        ("listener.name.sasl_ssl.plain.sasl.server.callback.handler.class=x.Y", "affects security"),
+        ("ssl.allow.dn.changes=false", "affects security"),
+        ("metadata.log.dir=/fast", "affects data"),
+        ("cordoned.log.dirs=/old", "affects data"),
+        ("unclean.leader.election.enable=true", "affects data"),
+        ("rsm.config.storage.s3.sse.kms.key.id=k", "affects security"),
+        ("config.providers.env.allowlist.pattern=A", "param.allowlist.pattern"),
+        ("confluent.tier.enable=true", "affects data"),
+        ("authorizer.class=x", "did you mean authorizer.class.name?"),
+        ("ssl.client.authentication=required", "did you mean ssl.client.auth?"),
+        (
+            "listener.name.a.ssl.client.authentication=x",
+            "did you mean listener.name.a.ssl.client.auth?",
+        ),
+        ("super.users=User:a", "authorizer.class.name is not set"),
+        ("sasl.jaas.config=x", "listener.name.LISTENER.MECHANISM"),
+        ("ssl.client.auth=required", "for a SASL_SSL listener"),
+        ("listener.name.SASL_SSL.ssl.client.auth=required", "lower case"),
+        ("listener.name.other.ssl.client.auth=required", "no listener named OTHER"),
+        ("listener.name.controller.ssl.client.auth=required", "uses PLAINTEXT"),
+        ("listener.name.sasl_ssl.super.users=User:a", "cannot be set for one listener"),
+        (
+            "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config=x",
+            "not in sasl.enabled.mechanisms",
+        ),
+        ("controller.quorum.voters=1@a:9093", "over the controller listener CONTROLLER"),
+        ("ottla.remote.store=s3://b", "remote.log.storage.system.enable=true"),
+    ] {
+        let found = warned(&format!("{SASL_SSL} {setting}"));
+        assert!(found.len() == 1 && found[0].contains(part), "{setting}: {found:?}");
+    }
+}
+
+#[test]
+fn tuning_and_values_that_ask_for_what_ottla_does_are_no_warnings() {
+    let harmless = "num.io.threads=16 unclean.leader.election.enable=false ssl.allow.dn.changes=true \
+        rsm.config.chunk.size=1 rlmm.config.remote.log.metadata.topic.replication.factor=1 \
+        confluent.license.topic.replication.factor=1 zookeeper.set.acl=true \
+        listener.name.sasl_ssl.ssl.client.auth=required listener.name.sasl_ssl.max.connections=5 \
+        listener.name.sasl_ssl.plain.sasl.jaas.config=x \
+        remote.log.storage.manager.class.name=io.aiven.kafka.tieredstorage.RemoteStorageManager";
+    assert_eq!(warned(&format!("{SASL_SSL} {harmless}")), Vec::<String>::new());
+}
+
+/// A reason that is declared harmless must not hide a key whose name says otherwise.
+#[test]
+fn no_security_key_is_declared_harmless() {
+    for key in catalog::areas().flat_map(|(_, keys)| keys) {
+        if let Effect::Accepted { reason } = key.effect
+            && unknown::impact(key.name) == Impact::Security
+        {
+            assert_eq!(reason.impact, Impact::Security, "{}", key.name);
+        }
+    }
+}

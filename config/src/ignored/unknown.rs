@@ -1,0 +1,127 @@
+//! Names that are not in the catalog: keys of vendors and plugins, removed keys, and misspellings.
+//!
+//! Owns: estimating from the words of such a name whether ignoring it matters. Never: refuses a name.
+
+use super::Warning;
+use crate::catalog;
+use crate::key::{Impact, Scope};
+
+/// Prefixes of the words that mark a security setting.
+const SECURITY: &[&str] = &[
+    "acl",
+    "audit",
+    "auth",
+    "cert",
+    "credential",
+    "encrypt",
+    "jaas",
+    "kerberos",
+    "keystore",
+    "kms",
+    "ldap",
+    "oauth",
+    "password",
+    "principal",
+    "rbac",
+    "sasl",
+    "secret",
+    "security",
+    "sse",
+    "ssl",
+    "super",
+    "tls",
+    "truststore",
+    "user",
+];
+
+/// Prefixes of the words that mark a setting of durability, retention or validation.
+const DATA: &[&str] = &[
+    "cleanup",
+    "compact",
+    "durab",
+    "flush",
+    "fsync",
+    "insync",
+    "isr",
+    "placement",
+    "replica",
+    "retention",
+    "tier",
+    "timestamp",
+    "unclean",
+    "validat",
+];
+
+fn words(name: &str) -> Vec<&str> {
+    name.split(['.', '_', '-']).filter(|word| !word.is_empty()).collect()
+}
+
+/// What a name suggests that it affects.
+pub(super) fn impact(name: &str) -> Impact {
+    let name = name.to_ascii_lowercase();
+    let words = words(&name);
+    let has =
+        |prefixes: &[&str]| words.iter().any(|word| prefixes.iter().any(|p| word.starts_with(p)));
+    // Settings of components that do not exist here, and the variables that Kubernetes sets for a service.
+    let is_vendor_topic = name.starts_with("confluent.") && name.contains("topic.replica");
+    let is_address = words.contains(&"port") || name.ends_with(".service.host");
+    if name.starts_with("zookeeper.") || is_vendor_topic || is_address {
+        Impact::None
+    } else if has(SECURITY) {
+        Impact::Security
+    } else if has(DATA) {
+        Impact::Data
+    } else {
+        Impact::None
+    }
+}
+
+/// The key that a name differs from only by abbreviated or spelled-out words, or by a missing last word.
+#[must_use]
+pub fn intended_key(name: &str) -> Option<String> {
+    let Some((listener, rest)) =
+        name.strip_prefix("listener.name.").and_then(|it| it.split_once('.'))
+    else {
+        return similar_key(name).map(str::to_owned);
+    };
+    let with_mechanism = || {
+        let (mechanism, rest) = rest.split_once('.')?;
+        Some(format!("{mechanism}.{}", similar_key(rest)?))
+    };
+    let key = similar_key(rest).map(str::to_owned).or_else(with_mechanism)?;
+    Some(format!("listener.name.{listener}.{key}"))
+}
+
+fn similar_key(name: &str) -> Option<&'static str> {
+    const ABBREVIATION_MIN: usize = 3;
+    let name = name.to_ascii_lowercase();
+    let typed = words(&name);
+    let is_similar = |(a, b): (&&str, &&str)| {
+        a == b
+            || (a.len().min(b.len()) >= ABBREVIATION_MIN && (a.starts_with(b) || b.starts_with(a)))
+    };
+    let matches = |key: &&str| {
+        let known = words(key);
+        (typed.len()..=typed.len() + 1).contains(&known.len())
+            && typed.iter().zip(&known).all(is_similar)
+    };
+    let candidates = catalog::keys(Scope::Broker).map(|key| key.name).filter(matches);
+    candidates.min_by_key(|key| words(key).len()).filter(|_| typed.len() > 1)
+}
+
+pub(super) fn warning(name: &str) -> Option<Warning> {
+    let intended = intended_key(name);
+    let impact = match (impact(name), &intended) {
+        (Impact::None, Some(key)) => impact(key),
+        (own, _) => own,
+    };
+    let reason = match intended {
+        _ if name == catalog::JAAS_FILE_PROPERTY => {
+            "JAAS files are not read; set listener.name.LISTENER.MECHANISM.sasl.jaas.config."
+                .to_owned()
+        }
+        Some(key) => format!("no key has this name; did you mean {key}?"),
+        None => "neither Ottla nor Apache Kafka 4.4 has this key.".to_owned(),
+    };
+    (impact != Impact::None).then(|| Warning { name: name.to_owned(), impact, reason })
+}
