@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 
 use self::line::Written;
 use self::writer::Place;
-pub(crate) use self::writer::{AuditError, Means, Writer};
+pub(crate) use self::writer::{AuditError, Means, Writer, check};
 use crate::platform::clock::Clock;
 
 /// Lines that wait to be written: some megabytes at most.

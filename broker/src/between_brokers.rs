@@ -126,7 +126,14 @@ mod tests {
         let settings = settings.map(str::to_owned).to_vec();
         let config = loader::load(&Sources { settings, ..Sources::default() }).unwrap().layers();
         let (storage, host) = (Storage::Memory, Host::System);
-        let options = BrokerOptions { config, storage, seed: Some(1), clock: Some(clock), host };
+        let options = BrokerOptions {
+            config,
+            storage,
+            seed: Some(1),
+            clock: Some(clock),
+            host,
+            log_filter: None,
+        };
         Broker::start(options).await.unwrap()
     }
 

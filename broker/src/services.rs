@@ -24,6 +24,7 @@ use crate::coordinators::sharing::Sharing;
 use crate::coordinators::transactions::TransactionService;
 use crate::coordinators::transactions::verification::PartitionVerification;
 use crate::endpoints::Endpoints;
+use crate::loggers::LogFilter;
 use crate::metadata::service::MetadataService;
 use crate::metadata::topics::Topics;
 use crate::net::EdgeLimits;
@@ -95,6 +96,8 @@ pub(crate) struct Services {
     pub(crate) backup: Option<Arc<Keeper>>,
     /// Set where a test has the broker to itself.
     pub(crate) faults: Option<Arc<Faults>>,
+    /// Set where the process lets the broker change log levels.
+    pub(crate) log_filter: Option<Arc<dyn LogFilter>>,
 }
 
 impl Services {

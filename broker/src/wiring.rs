@@ -12,6 +12,7 @@ mod entering;
 mod floors;
 mod listeners;
 mod peers;
+mod preflight;
 mod tiers;
 
 use std::io;
@@ -21,7 +22,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_config::security::HTTP;
-use ottla_config::{BrokerConfig, ByteSize, ConfigError, ConfigLayers};
+use ottla_config::{BrokerConfig, ByteSize, ConfigError, ConfigLayers, ignored};
+use ottla_coordinator::metadata::MetadataImage;
 use ottla_faults::Faults;
 use ottla_gate::Machine;
 use ottla_objects::{ObjectStore, StoreError};
@@ -38,6 +40,8 @@ use self::floors::{Floors, Ground};
 use self::listeners::{
     advertised, bind_all, bind_http, endpoints, gateways, is_for_peers, own_address,
 };
+use self::preflight::Preflight;
+pub use self::preflight::check;
 use crate::access::{Access, AccessError};
 use crate::cluster::directory_failures::Early;
 use crate::cluster::groups;
@@ -47,6 +51,7 @@ use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::start::{EnterError, Entry};
 use crate::connections::listener;
 use crate::endpoints::Endpoints;
+use crate::loggers::LogFilter;
 use crate::maintenance::{self, Upkeep};
 use crate::metadata::service::MetadataError;
 use crate::net::EdgeLimits;
@@ -97,6 +102,8 @@ pub struct BrokerOptions {
     /// The machine's clocks where it is `None`.
     pub clock: Option<Clock>,
     pub host: Host,
+    /// Lets administrators change log levels through the `BROKER_LOGGER` config resource.
+    pub log_filter: Option<Arc<dyn LogFilter>>,
 }
 
 /// Why a broker did not start.
@@ -118,6 +125,11 @@ pub enum StartError {
          listener.name.{name}.ssl.client.auth=required, or map it to SASL_SSL", name = .0.to_lowercase()
     )]
     UnprovenPeers(String),
+    /// A new cluster with an authorizer would let anyone join as a broker.
+    #[error("{0}")]
+    OpenCluster(String),
+    #[error("cannot create an async runtime: {0}")]
+    Runtime(io::Error),
     #[error("ottla.cluster.secret.file: {}: {reason}", .path.display())]
     Secret { path: PathBuf, reason: String },
     #[error(transparent)]
@@ -200,11 +212,10 @@ impl Broker {
         let clock = options.clock.unwrap_or_else(SystemClock::shared);
         let random = Arc::new(RandomSource::seeded(options.seed.unwrap_or_else(entropy)));
         let node_id = NodeId(configuration.broker.node.node_id);
-        let (fs, dirs) = storage(&options.storage, &configuration.broker);
-        let host = options.host;
+        let ((fs, dirs), host) = (storage(&options.storage, &configuration.broker), options.host);
         let machine = Machine { clock: Arc::clone(&clock), host: host.clone() };
-        let access = Access::new(&configuration.broker, &machine)?;
-        let tier = tiers::Place::of(&configuration.broker, &machine, (&fs, &dirs), store)?;
+        let Preflight { access, tier } =
+            Preflight::run(&configuration.broker, &machine, (&fs, &dirs), store)?;
         let listeners = bind_all(&host, &configuration.broker).await?;
         let socket = bind_http(&host, &configuration.broker)?;
         let gateways = gateways(&host, &configuration.broker, &listeners);
@@ -218,8 +229,9 @@ impl Broker {
         let addresses = listeners.iter().map(BoundListener::named).collect();
         let endpoints = endpoints(&configuration.broker, &listeners, gateways);
         let advertised = advertised(&configuration.broker, &listeners);
-        let (ports, listeners): (Vec<_>, Vec<_>) =
-            listeners.into_iter().partition(|bound| is_for_peers(&configuration.broker, bound));
+        let (ports, listeners): (Vec<_>, Vec<_>) = listeners
+            .into_iter()
+            .partition(|bound| is_for_peers(&configuration.broker, &bound.name));
         let incarnation = random.next_uuid();
         let entry = Entry {
             own_address: own_address(&configuration.broker, &ports, &listeners),
@@ -230,6 +242,7 @@ impl Broker {
             random: &random,
             dial: Arc::new(host.clone()),
             door: None,
+            refusal_to_form: None,
             list: Vec::new(),
             first: None,
             ports,
@@ -245,7 +258,7 @@ impl Broker {
         let ground = Ground { me: node_id, config, host, clock, random, metrics, stopping };
         let cluster = several.as_ref().map(|several| Arc::clone(&several.cluster));
         let floors = Floors::join(ground, (replicas, metadata), cluster, tier);
-        let services = services(&floors, (endpoints, access), faults);
+        let services = services(&floors, (endpoints, access), faults, options.log_filter);
         let (entered, early) = enter(&floors, &services, several, registration, &mut tasks).await;
         let broker = Self {
             services,
@@ -258,8 +271,7 @@ impl Broker {
             membership: None,
         };
         ports.extend(listeners);
-        let broker = broker.serve_once_entered(entered, early, floors, ports).await?;
-        Ok(broker.with_console(&startup))
+        Ok(broker.serve_once_entered(entered, early, floors, ports).await?.with_console(&startup))
     }
 
     /// The start has ended; opens the console, where there is one.
@@ -306,6 +318,7 @@ impl Broker {
         ));
         floors.replicas.resume_moves();
         services.access.look_through(services.metadata.image().security().acls());
+        warn_of_ignored_topic_configs(&services.metadata.image());
         services.groups.runtime().start().await;
         services.transactions.runtime().start().await;
         services.shares.runtime().start().await;
@@ -500,6 +513,19 @@ impl Broker {
     }
 }
 
+/// Logs one line for each topic key that affects security or data, has no effect, and is set on some topic.
+fn warn_of_ignored_topic_configs(image: &MetadataImage) {
+    for key in ignored::topic_keys() {
+        let mut affected = image.topics().filter_map(|topic| {
+            let text = image.topic_configs(&topic.name)?.get(key.name)?;
+            Some((&topic.name, ignored::of_key(key, text)?))
+        });
+        if let Some((topic, warning)) = affected.next() {
+            tracing::warn!(%topic, other_topics = affected.count(), "{warning}");
+        }
+    }
+}
+
 fn storage(storage: &Storage, config: &BrokerConfig) -> (Arc<dyn FileSystem>, Vec<PathBuf>) {
     match storage {
         Storage::Disk => (Arc::new(OsFileSystem::new()), config.log.dirs.clone()),
@@ -513,6 +539,7 @@ fn services(
     floors: &Floors,
     (endpoints, access): (Endpoints, Access),
     faults: Option<Arc<Faults>>,
+    log_filter: Option<Arc<dyn LogFilter>>,
 ) -> Arc<Services> {
     access.know(&floors.metadata, floors.replicas.defaults());
     let ground = &floors.ground;
@@ -553,6 +580,7 @@ fn services(
         restorer: floors.restorer(),
         backup: floors.backup(),
         faults,
+        log_filter,
     });
     let edge: Weak<Services> = Arc::downgrade(&services);
     floors.requests.answered_by(edge);

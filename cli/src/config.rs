@@ -14,8 +14,8 @@ use ottla_client::Client;
 use ottla_client::admin::Effect;
 use ottla_client::configs::{self, Change, ConfigEntry, Resource};
 use ottla_config::key::Scope;
-use ottla_config::secret::is_sensitive;
-use ottla_config::{catalog, units};
+use ottla_config::secret::{is_sensitive, key_part, redacted};
+use ottla_config::{catalog, ignored, units};
 use serde::Serialize;
 
 use crate::context::{Context, DryRun};
@@ -137,7 +137,7 @@ pub(crate) fn assignment(text: &str) -> Result<(String, String), Failure> {
         Some((key, value)) if !key.trim().is_empty() => {
             Ok((key.trim().to_owned(), value.to_owned()))
         }
-        _ => Err(Failure::usage(format!("\"{text}\": write KEY=VALUE"))),
+        _ => Err(Failure::usage(format!("\"{}\": write KEY=VALUE", key_part(text)))),
     }
 }
 
@@ -199,7 +199,7 @@ pub(crate) async fn change(
     dry_run: DryRun,
 ) -> Result<Report, Failure> {
     let effect = if dry_run.dry_run { Effect::ValidateOnly } else { Effect::Apply };
-    let (mut items, mut failures) = (Vec::new(), Vec::new());
+    let (mut items, mut failures, mut notes) = (Vec::new(), Vec::new(), Vec::new());
     for resource in resources {
         let title = target(resource);
         let before = match configs::describe(client, resource).await {
@@ -221,6 +221,7 @@ pub(crate) async fn change(
             }
         };
         if verdict.code.is_none() {
+            notes.extend(ignored_changes(resource, changes, &before));
             items.extend(changes.iter().map(|(key, change)| {
                 let current = before.iter().find(|entry| entry.name == *key);
                 item(resource, key, change, current)
@@ -235,7 +236,30 @@ pub(crate) async fn change(
     }
     let mut report = Report::table(command, CHANGE_COLUMNS, rows::all(&items));
     report.dry_run = dry_run.dry_run;
+    report.notes = notes;
     Ok(report.with_errors(failures))
+}
+
+/// Warnings for new values that affect security or data and have no effect. Apache Kafka gets none: its
+/// documentation of keys does not mention Ottla.
+fn ignored_changes(
+    resource: &Resource,
+    changes: &[(String, Change)],
+    entries: &[ConfigEntry],
+) -> Vec<String> {
+    let is_ottla = entries
+        .iter()
+        .any(|entry| entry.documentation.as_ref().is_some_and(|text| text.contains("Ottla")));
+    let warnings = changes.iter().filter(|_| is_ottla).filter_map(|(name, change)| {
+        let Change::Set(value) = change else { return None };
+        let key = match resource {
+            Resource::Topic(_) => catalog::lookup(Scope::Topic, name),
+            Resource::Group(_) => catalog::lookup(Scope::Group, name),
+            Resource::Broker(_) => catalog::broker_key(name),
+        };
+        ignored::of_key(key?, value)
+    });
+    warnings.map(|warning| format!("warning: {}: {warning}", resource.title())).collect()
 }
 
 /// What an error is about: the number of a broker says nothing by itself.
@@ -289,7 +313,7 @@ fn item(
     let after = match change {
         Change::Delete => current.and_then(|entry| default_value(entry, resource)),
         _ if is_secret(resource, key, current) => Some(SECRET.to_owned()),
-        Change::Set(value) => Some(value.clone()),
+        Change::Set(value) => Some(redacted(key, value)),
         Change::Append(value) => {
             let mut parts = list(&before);
             for added in value.split(',') {

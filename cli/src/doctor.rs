@@ -7,6 +7,7 @@
 mod controllers;
 mod entry;
 mod path;
+mod settings;
 mod store;
 
 use std::collections::BTreeMap;
@@ -122,6 +123,7 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
                 steps.extend(compare_clocks(&client).await);
                 dial_advertised((&client, knock), &view, &address, &mut steps).await;
                 steps.extend(controllers::look(&client, knock).await);
+                steps.extend(settings::look(&client, &view).await);
                 steps.extend(store::look(&client).await);
                 steps.extend(store::backup(&client, &view).await);
                 if let Some(topic) = &args.write {

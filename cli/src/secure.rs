@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ottla_client::entry::{Entering, Entry, Explained, Wire};
 use ottla_config::Secret;
 use ottla_config::security::{ClientAuth, StoreConfig, StoreFormat, TlsConfig};
+use ottla_config::value::split_list;
 use ottla_gate::tls::{HostCheck, TlsClient};
 use ottla_gate::{Knock, Obstacle, Stream};
 use ottla_security::jaas::LoginModule;
@@ -73,18 +74,11 @@ fn client(settings: &Settings) -> Result<TlsClient, Failure> {
     let config = TlsConfig {
         key_store: key_store(settings)?,
         key_password: settings.get("ssl.key.password").map(Secret::new),
-        trust_store: store(settings, "ssl.truststore")
-            .or_else(|| {
-                let path = PathBuf::from(settings.get("ssl.ca.location")?);
-                Some(StoreConfig::File { path, format: StoreFormat::Pem, password: None })
-            })
-            .or_else(|| {
-                let certificates = Secret::new(settings.get("ssl.truststore.certificates")?);
-                Some(StoreConfig::Inline { certificates, key: None })
-            }),
+        trust_store: trust_store(settings)?,
         client_auth: ClientAuth::None,
-        protocols: vec!["TLSv1.2".to_owned(), "TLSv1.3".to_owned()],
-        cipher_suites: Vec::new(),
+        protocols: list(settings, "ssl.enabled.protocols")
+            .unwrap_or_else(|| split_list("TLSv1.2,TLSv1.3")),
+        cipher_suites: list(settings, "ssl.cipher.suites").unwrap_or_default(),
         trusts_chain: false,
         mapping_rules: "DEFAULT".to_owned(),
     };
@@ -95,6 +89,37 @@ fn client(settings: &Settings) -> Result<TlsClient, Failure> {
     TlsClient::new(&config, check).map_err(|error| Failure::usage(error.to_string()))
 }
 
+fn list(settings: &Settings, name: &str) -> Option<Vec<String>> {
+    settings.get(name).map(split_list).filter(|items| !items.is_empty())
+}
+
+/// Java's trust store, librdkafka's file or directory of PEM files, or PEM in the setting itself.
+fn trust_store(settings: &Settings) -> Result<Option<StoreConfig>, Failure> {
+    let inline = |text: &str| StoreConfig::Inline { certificates: Secret::new(text), key: None };
+    Ok(
+        match (
+            store(settings, "ssl.truststore"),
+            settings.get("ssl.ca.location").map(PathBuf::from),
+        ) {
+            (Some(store), _) => Some(store),
+            (None, Some(path)) if path.is_dir() => {
+                let entries = std::fs::read_dir(&path)
+                    .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
+                let texts =
+                    entries.filter_map(|entry| std::fs::read_to_string(entry.ok()?.path()).ok());
+                let is_certificate = |text: &String| {
+                    text.contains("BEGIN CERTIFICATE") && !text.contains("PRIVATE KEY")
+                };
+                Some(inline(&texts.filter(is_certificate).collect::<Vec<_>>().join("\n")))
+            }
+            (None, Some(path)) => {
+                Some(StoreConfig::File { path, format: StoreFormat::Pem, password: None })
+            }
+            (None, None) => settings.get("ssl.truststore.certificates").map(inline),
+        },
+    )
+}
+
 fn store(settings: &Settings, name: &str) -> Option<StoreConfig> {
     let of = |part: &str| settings.get(&format!("{name}.{part}"));
     let path = PathBuf::from(of("location")?);
@@ -103,25 +128,26 @@ fn store(settings: &Settings, name: &str) -> Option<StoreConfig> {
     Some(StoreConfig::File { path, format, password: of("password").map(Secret::new) })
 }
 
-/// Java's key store, the two files that librdkafka has, or PEM in the settings themselves.
+/// Java's key store, or a certificate and a key of which each is a PEM file or PEM in the setting itself.
 fn key_store(settings: &Settings) -> Result<Option<StoreConfig>, Failure> {
-    let (certificate, key) =
-        (settings.get("ssl.certificate.location"), settings.get("ssl.key.location"));
-    let read = |path: &str| {
-        let text = std::fs::read_to_string(path);
-        text.map(Secret::new).map_err(|error| Failure::usage(format!("{path}: {error}")))
+    let pem = |file: &str, inline: &str| match settings.get(file) {
+        Some(path) => std::fs::read_to_string(path)
+            .map(|text| Some(Secret::new(text)))
+            .map_err(|error| Failure::usage(format!("{path}: {error}"))),
+        None => Ok(settings.get(inline).map(Secret::new)),
     };
-    Ok(match (certificate, key) {
-        (Some(certificate), key) => Some(StoreConfig::Inline {
-            certificates: read(certificate)?,
-            key: key.map(read).transpose()?,
-        }),
-        (None, _) => store(settings, "ssl.keystore").or_else(|| {
-            let certificates = Secret::new(settings.get("ssl.keystore.certificate.chain")?);
-            let key = settings.get("ssl.keystore.key").map(Secret::new);
-            Some(StoreConfig::Inline { certificates, key })
-        }),
-    })
+    let java = store(settings, "ssl.keystore");
+    if java.is_some() && settings.get("ssl.certificate.location").is_none() {
+        return Ok(java);
+    }
+    let Some(certificates) = pem("ssl.certificate.location", "ssl.keystore.certificate.chain")?
+    else {
+        return Ok(None);
+    };
+    Ok(Some(StoreConfig::Inline {
+        certificates,
+        key: pem("ssl.key.location", "ssl.keystore.key")?,
+    }))
 }
 
 fn login(settings: &Settings) -> Result<Login, Failure> {

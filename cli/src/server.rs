@@ -4,6 +4,7 @@
 //! Never: a rule of the broker. Invariant: nothing that is not needed to listen happens before
 //! listening.
 
+pub(crate) mod check;
 mod fleet;
 mod footprint;
 mod lifetime;
@@ -59,7 +60,7 @@ pub(crate) struct ServeArgs {
     common: CommonArgs,
 }
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(crate) struct CommonArgs {
     /// A configuration key, such as num.partitions=3; may be repeated, wins over everything else
     #[arg(long = "set", value_name = "KEY=VALUE")]
@@ -101,9 +102,11 @@ pub(crate) fn dev(
     brokers: Option<&str>,
     began: Instant,
 ) -> Result<Exit, Vec<Failure>> {
-    logging::start(args.common.log.as_deref(), "warn").map_err(|failure| vec![failure])?;
+    let log_filter =
+        logging::start(args.common.log.as_deref(), "warn").map_err(|failure| vec![failure])?;
     let brokers = brokers.map(fleet::count).transpose().map_err(|failure| vec![failure])?;
-    let configured = sources::dev(args, environment())?;
+    let configured =
+        Configured { log_filter: Some(log_filter), ..sources::dev(args, environment())? };
     let all = match brokers {
         None => vec![configured],
         Some(brokers) => fleet::of(&configured, args, brokers)?,
@@ -113,8 +116,10 @@ pub(crate) fn dev(
 
 /// Runs `ottla serve` until it is told to stop.
 pub(crate) fn serve(args: &ServeArgs, began: Instant) -> Result<Exit, Vec<Failure>> {
-    logging::start(args.common.log.as_deref(), "info").map_err(|failure| vec![failure])?;
-    let configured = sources::serve(args, environment())?;
+    let log_filter =
+        logging::start(args.common.log.as_deref(), "info").map_err(|failure| vec![failure])?;
+    let configured =
+        Configured { log_filter: Some(log_filter), ..sources::serve(args, environment())? };
     serve_until_stopped(vec![configured], &args.common, Mode::Serve, began)
 }
 
@@ -137,6 +142,9 @@ fn serve_until_stopped(
             Mode::Dev { .. } => tracing::warn!("{note}"),
             Mode::Serve => tracing::info!("{note}"),
         }
+    }
+    for warning in configured.first().map(|first| first.loaded.warnings()).unwrap_or_default() {
+        tracing::warn!("{warning}");
     }
     lifetime::raise_file_limit();
     // Where there is one core, too, another thread serves clients while a disk keeps the first.
@@ -203,11 +211,16 @@ fn options(configured: &Configured) -> BrokerOptions {
         seed: None,
         clock: None,
         host: Host::System,
+        log_filter: configured.log_filter.clone(),
     }
 }
 
 fn refused(error: &StartError) -> Failure {
-    let exit = if matches!(error, StartError::Config(_)) { Exit::Usage } else { Exit::ItemFailed };
+    let exit = if matches!(error, StartError::Config(_) | StartError::OpenCluster(_)) {
+        Exit::Usage
+    } else {
+        Exit::ItemFailed
+    };
     let mut message = error.to_string();
     let mut source = std::error::Error::source(error);
     while let Some(cause) = source {

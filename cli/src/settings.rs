@@ -4,6 +4,8 @@
 //! refusal of what cannot work. Never: connects. Invariant: an unknown key is never silently
 //! dropped.
 
+mod dialects;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -12,11 +14,21 @@ use ottla_client::ClientOptions;
 use ottla_config::catalog;
 use ottla_config::key::Scope;
 use ottla_config::properties::{self, Property};
+use ottla_config::providers::{self, Lookup, Providers};
+use ottla_config::secret::key_part;
 
+use self::dialects::Ignored;
 use crate::failure::Failure;
 use crate::{secure, suggest, units};
 
 const DEFAULT_BOOTSTRAP: &str = "localhost:9092";
+
+/// Where config providers look: the environment and the files of this process.
+pub(crate) const SYSTEM: Lookup = Lookup {
+    variable: |name| std::env::var(name).ok(),
+    read: |path| std::fs::read(path).map_err(|error| error.to_string()),
+    real_path: |path| std::fs::canonicalize(path).map_err(|error| error.to_string()),
+};
 
 /// A key: Java's name, other spellings, and what it does here.
 struct Key {
@@ -56,6 +68,8 @@ const KEYS: &[Key] = &[
     key("ssl.keystore.certificate.chain", &["ssl.certificate.pem"], "both as PEM in the setting"),
     key("ssl.keystore.key", &["ssl.key.pem"], "itself"),
     key("ssl.endpoint.identification.algorithm", &[], "empty: believe a broker under any name"),
+    key("ssl.enabled.protocols", &[], "TLS versions to offer: TLSv1.2, TLSv1.3"),
+    key("ssl.cipher.suites", &[], "cipher suites to offer, by Java's names"),
     key("request.timeout.ms", &["socket.timeout.ms"], "patience for one answer"),
     key("default.api.timeout.ms", &[], "patience for an operation, with its retries"),
     key("delivery.timeout.ms", &["message.timeout.ms"], "how long produce and consume try again"),
@@ -85,38 +99,7 @@ const KEYS: &[Key] = &[
     key("heartbeat.interval.ms", &[], "consume: how often a member shows it is alive"),
     key("max.poll.interval.ms", &[], "consume: how long a rebalance waits for members"),
     key("auto.commit.interval.ms", &[], "consume: how often a group member commits"),
-    key("enable.auto.commit", &[], "consume: whether a group member commits"),
-];
-
-/// Keys of real client configurations that change nothing in this program.
-const WITHOUT_EFFECT: &[&str] = &[
-    "key.serializer",
-    "value.serializer",
-    "key.deserializer",
-    "value.deserializer",
-    "linger.ms",
-    "retries",
-    "message.send.max.retries",
-    "retry.backoff.ms",
-    "reconnect.backoff.ms",
-    "max.in.flight.requests.per.connection",
-    "max.block.ms",
-    "max.poll.records",
-    "connections.max.idle.ms",
-    "receive.buffer.bytes",
-    "send.buffer.bytes",
-    "partitioner.class",
-    "partition.assignment.strategy",
-    "client.dns.lookup",
-    "check.crcs",
-    "allow.auto.create.topics",
-    "api.version.request",
-    "broker.address.family",
-    "group.protocol",
-    "enable.partition.eof",
-    "queue.buffering.max.ms",
-    "client.rack",
-    "interceptor.classes",
+    key("enable.auto.commit", &["auto.commit.enable"], "consume: whether a group member commits"),
 ];
 
 /// Where a value came from.
@@ -152,6 +135,10 @@ pub(crate) struct Given<'a> {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
     values: BTreeMap<&'static str, (String, Origin)>,
+    /// `config.providers` and the keys below it.
+    providers: BTreeMap<String, String>,
+    /// The values that contained placeholders, as they were written; messages show these.
+    unresolved: BTreeMap<&'static str, String>,
     /// What `--timeout` says.
     pub(crate) timeout: Option<Duration>,
     /// Keys of a file that nobody knows.
@@ -172,24 +159,30 @@ impl Settings {
             let properties =
                 properties::parse(&bytes).map_err(|error| unreadable(error.to_string()))?;
             for property in properties {
+                settings.warn_of_backslash(&property, &bytes);
                 settings.take_from_file(property)?;
             }
         }
         for (name, value) in environment {
             if let Some(key) = environment_key(&name) {
-                settings.values.insert(key, (value, Origin::Environment));
+                // A password from the environment is taken exactly as it is.
+                if is_secret(key) {
+                    settings.values.insert(key, (value, Origin::Environment));
+                } else {
+                    settings.set(key, &value, Origin::Environment);
+                }
             }
         }
         for option in given.options {
             let (name, value) = option.split_once('=').ok_or_else(|| {
-                Failure::usage(format!("-X {option}: write -X key=value"))
+                Failure::usage(format!("-X {}: write -X key=value", key_part(option)))
                     .fix("`ottla help settings` lists the keys")
             })?;
-            let known = known_key(name.trim());
-            if let Some(known) = known {
-                settings.values.insert(known, (value.trim().to_owned(), Origin::Option));
-            } else if !WITHOUT_EFFECT.contains(&name.trim()) {
-                return Err(unknown_option(name.trim()));
+            let name = name.trim();
+            if let Some(known) = known_key(name) {
+                settings.set(known, value, Origin::Option);
+            } else if !settings.take_other(name, value) {
+                return Err(unknown_option(&key_part(name)));
             }
         }
         if let Some(bootstrap) = given.bootstrap {
@@ -199,13 +192,80 @@ impl Settings {
             let millis = timeout.as_millis().to_string();
             settings.values.insert("request.timeout.ms", (millis, Origin::Flag));
         }
+        settings.resolve_placeholders()?;
+        let suites = settings.get("ssl.cipher.suites").unwrap_or_default();
+        if !suites.is_empty() && (!suites.starts_with("TLS_") || suites.contains(':')) {
+            settings.values.remove("ssl.cipher.suites");
+            let warning = "ssl.cipher.suites has no effect: write Java's names, not OpenSSL's";
+            settings.warnings.push(warning.to_owned());
+        }
         Ok(settings)
+    }
+
+    fn set(&mut self, key: &'static str, value: &str, origin: Origin) {
+        match dialects::normalized(key, value) {
+            Some(value) => self.values.insert(key, (value, origin)),
+            None => self.values.remove(key),
+        };
+    }
+
+    /// Takes a key of a config provider, or a documented key without effect. Returns false for any other.
+    fn take_other(&mut self, name: &str, value: &str) -> bool {
+        if providers::is_provider_key(name) {
+            self.providers.insert(name.to_owned(), value.to_owned());
+            return true;
+        }
+        let ignored = dialects::ignored(name, value.trim());
+        if let Some(Ignored::Because(reason)) = ignored {
+            self.warnings.push(format!("{name} has no effect: {reason}"));
+        }
+        ignored.is_some()
+    }
+
+    /// Resolves the values of the file and of `-X`, as Java's clients do.
+    fn resolve_placeholders(&mut self) -> Result<(), Failure> {
+        for (key, (written, origin)) in self.values.clone() {
+            if !matches!(origin, Origin::File | Origin::Option)
+                || !providers::has_placeholder(&written)
+            {
+                continue;
+            }
+            let providers = Providers(&self.providers);
+            // librdkafka has no providers, so there such a text may really be the password.
+            if !providers::placeholders(&written).any(|it| providers.declares(it.alias)) {
+                self.warnings.push(format!(
+                    "{key} contains a placeholder, which is used literally because config.providers does \
+                     not list its provider"
+                ));
+                continue;
+            }
+            let resolved = providers.resolve(&written, SYSTEM);
+            let resolved = resolved
+                .map_err(|cause| Failure::usage(format!("{key} ({}): {cause}", origin.text())))?;
+            self.set(key, &resolved, origin);
+            self.unresolved.insert(key, written);
+        }
+        Ok(())
+    }
+
+    /// These keys come from librdkafka's files, where a backslash is an ordinary character.
+    fn warn_of_backslash(&mut self, property: &Property, file: &[u8]) {
+        let line = || file.split(|byte| *byte == b'\n').nth(property.line - 1).unwrap_or_default();
+        if matches!(property.name.as_str(), "sasl.username" | "sasl.password")
+            && line().contains(&b'\\')
+            && !property.value.contains('\\')
+        {
+            self.warnings.push(format!(
+                "{} in the command config: a backslash starts an escape, as in Java; write two for one",
+                property.name
+            ));
+        }
     }
 
     fn take_from_file(&mut self, property: Property) -> Result<(), Failure> {
         let Property { line, name, value, slip } = property;
         let Some(known) = known_key(&name) else {
-            if !WITHOUT_EFFECT.contains(&name.as_str()) {
+            if !self.take_other(&name, &value) {
                 let hint = suggest::sentence(&name, KEYS.iter().map(|key| key.name));
                 let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
                 self.warnings.push(format!("{name} in the command config has no effect{hint}"));
@@ -222,7 +282,7 @@ impl Settings {
             Some(slip) => self.warnings.push(format!("{name} in the command config: {slip}")),
             None => {}
         }
-        self.values.insert(known, (value.trim().to_owned(), Origin::File));
+        self.set(known, &value, Origin::File);
         Ok(())
     }
 
@@ -233,6 +293,7 @@ impl Settings {
     /// Every value with its origin, for `-v`.
     pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &str, Origin)> {
         self.values.iter().map(|(name, (value, origin))| {
+            let value = self.unresolved.get(name).unwrap_or(value);
             (*name, if is_secret(name) { "(hidden)" } else { value.as_str() }, *origin)
         })
     }
@@ -245,6 +306,7 @@ impl Settings {
     ) -> Result<Option<T>, Failure> {
         let Some((value, origin)) = self.values.get(name) else { return Ok(None) };
         parse(value).map(Some).ok_or_else(|| {
+            let value = self.unresolved.get(name).unwrap_or(value);
             Failure::usage(format!("{name}={value} ({}) is not {kind}", origin.text()))
         })
     }
@@ -264,13 +326,17 @@ impl Settings {
     }
 
     pub(crate) fn switch(&self, name: &str) -> Result<Option<bool>, Failure> {
-        self.parsed(name, "true or false", |text| text.parse().ok())
+        self.parsed(name, "true or false", dialects::boolean)
     }
 
     pub(crate) fn client_options(&self) -> Result<ClientOptions, Failure> {
         let list = self.get("bootstrap.servers").unwrap_or(DEFAULT_BOOTSTRAP);
-        let bootstrap: Result<Vec<String>, Failure> =
-            list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).map(address).collect();
+        let bootstrap: Result<Vec<String>, Failure> = list
+            .split([',', ' '])
+            .map(str::trim)
+            .filter(|entry| !entry.is_empty())
+            .map(address)
+            .collect();
         let bootstrap = bootstrap?;
         if bootstrap.is_empty() {
             return Err(Failure::usage("the list of bootstrap servers is empty"));
@@ -302,7 +368,9 @@ fn is_secret(name: &str) -> bool {
 
 /// Java's name of a known key.
 fn known_key(name: &str) -> Option<&'static str> {
-    KEYS.iter().find(|key| key.name == name || key.aliases.contains(&name)).map(|key| key.name)
+    let find = |name: &str| KEYS.iter().find(|key| key.name == name || key.aliases.contains(&name));
+    // kcat writes librdkafka's topic properties with this prefix.
+    find(name).or_else(|| find(name.strip_prefix("topic.")?)).map(|key| key.name)
 }
 
 fn unknown_option(name: &str) -> Failure {
@@ -424,6 +492,45 @@ mod tests {
             "{failure:?}"
         );
         assert!(read(b"a=\0").is_err(), "no text");
+    }
+
+    #[test]
+    fn values_mean_what_they_mean_to_java_and_librdkafka() {
+        let options = [
+            "enable.idempotence=TRUE",
+            "auto.commit.enable=0",
+            "topic.request.required.acks=ALL",
+            "message.timeout.ms=0",
+            "transactional.id=",
+            "ssl.ca.location=probe",
+            "compression.codec=inherit",
+            "bootstrap.servers=a:1 b:2",
+            "socket.keepalive.enable=true",
+            "value.serializer=x.StringSerializer",
+        ];
+        let settings = resolve(&options, &[]).expect("valid");
+        assert_eq!(settings.switch("enable.idempotence").ok(), Some(Some(true)));
+        assert_eq!(settings.switch("enable.auto.commit").ok(), Some(Some(false)));
+        let values = ["acks", "transactional.id", "ssl.ca.location", "compression.type"];
+        assert_eq!(values.map(|key| settings.get(key)), [Some("all"), None, None, None]);
+        let client = settings.client_options().expect("valid");
+        assert_eq!(client.bootstrap, ["a:1", "b:2"]);
+        assert!(client.endurance > Duration::from_secs(86_400), "0 is no limit");
+        assert_eq!(settings.warnings, Vec::<String>::new());
+    }
+
+    #[test]
+    fn ignored_settings_that_change_records_or_security_are_warnings() {
+        for option in [
+            "interceptor.classes=x.Encrypt",
+            "value.serializer=x.KafkaAvroSerializer",
+            "partitioner=consistent",
+            "ssl.crl.location=crl.pem",
+            "ssl.cipher.suites=HIGH:!aNULL",
+            "sasl.password=${env:UNDECLARED}",
+        ] {
+            assert_eq!(resolve(&[option], &[]).expect(option).warnings.len(), 1, "{option}");
+        }
     }
 
     #[test]

@@ -44,6 +44,8 @@ pub(crate) struct Former<'a> {
     pub(crate) random: &'a RandomSource,
     /// Whether brokers of a cluster that this node forms have to prove that they are some.
     pub(crate) closes: bool,
+    /// Set where this node must not form a cluster, with the reason. It may join one.
+    pub(crate) refusal: Option<String>,
     /// What the cluster is to be called, if this node forms it.
     pub(crate) named: Option<String>,
 }
@@ -70,6 +72,9 @@ impl Former<'_> {
             let formation = match decide(me, &round) {
                 Verdict::Refuse(reason) => return Err(FormingError::Refused(reason)),
                 Verdict::Form(voters) => {
+                    if let Some(reason) = &self.refusal {
+                        return Err(FormingError::Refused(reason.clone()));
+                    }
                     let drawn = || kafka_uuid_text(self.random.next_uuid());
                     let cluster_id = self.named.clone().unwrap_or_else(drawn);
                     tracing::info!(

@@ -162,6 +162,16 @@ impl IdentityFile {
         self.read_file().is_ok_and(|identity| identity.formation.is_some())
     }
 
+    /// Whether the node has never been part of a cluster, not even one of its own.
+    #[must_use]
+    pub fn is_new(&self) -> bool {
+        let is_unused = |dir: &PathBuf| {
+            MetaProperties::read(&*self.fs, dir)
+                .is_ok_and(|meta| meta.is_none_or(|meta| is_blank(&*self.fs, dir, &meta)))
+        };
+        !self.is_formed() && self.dirs.iter().all(is_unused)
+    }
+
     /// Makes the identity durable.
     ///
     /// # Errors

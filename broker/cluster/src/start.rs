@@ -52,6 +52,8 @@ pub struct Entry<'a> {
     pub ports: Vec<BoundListener>,
     /// Who guards them, where they ask for more than an open connection.
     pub door: Option<Arc<dyn Door>>,
+    /// Set where this node must not form a new cluster, with the reason.
+    pub refusal_to_form: Option<String>,
     /// Where this node is reached by its peers.
     pub own_address: String,
 }
@@ -231,6 +233,7 @@ impl Base {
                     clock: &entry.clock,
                     random: entry.random,
                     closes: door.as_ref().is_some_and(|door| door.closes()),
+                    refusal: entry.refusal_to_form.clone(),
                     named: self.named.clone(),
                 };
                 let mut formation = former.run(asker, &mut identity).await?;

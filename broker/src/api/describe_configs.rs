@@ -4,8 +4,8 @@
 //! subscription, with where it comes from (KIP-226), its type and, when asked for, its documentation
 //! (KIP-569); a broker with an empty name is the dynamic defaults of all brokers. Sensitive values are
 //! withheld. Named keys that do not exist are left out.
-//! Differences from Apache Kafka: keys are ordered; documentation is our own; the only logger is
-//! `root`.
+//! Differences from Apache Kafka: keys are ordered; documentation is our own; the loggers are
+//! those of `crate::loggers`.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +23,7 @@ use ottla_protocol::error_code::ErrorCode;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
+use crate::loggers;
 
 #[derive(Debug)]
 pub(crate) struct DescribeConfigs;
@@ -106,7 +107,10 @@ fn describe(
             Err(invalid("Broker id must not be empty"))
         }
         ResourceType::BrokerLogger => match name.parse::<i32>() {
-            Ok(id) if id == own => Ok(vec![root_logger()]),
+            Ok(id) if id == own => Ok(loggers::levels(ctx.services.log_filter.as_deref())
+                .into_iter()
+                .map(logger)
+                .collect()),
             Ok(_) => {
                 Err(invalid(format!("Unexpected broker id, expected {own} but received {name}")))
             }
@@ -121,19 +125,9 @@ fn describe(
     }
 }
 
-/// The process's own log level, in Kafka's words.
-fn root_logger() -> DescribedConfig {
-    use tracing::level_filters::LevelFilter;
-    let level = match LevelFilter::current() {
-        LevelFilter::OFF => "OFF",
-        LevelFilter::ERROR => "ERROR",
-        LevelFilter::WARN => "WARN",
-        LevelFilter::INFO => "INFO",
-        LevelFilter::DEBUG => "DEBUG",
-        _ => "TRACE",
-    };
+fn logger((name, level): (&str, &str)) -> DescribedConfig {
     DescribedConfig {
-        name: "root".to_owned(),
+        name: name.to_owned(),
         value: Some(level.to_owned()),
         source: ConfigSource::DynamicBrokerLogger,
         read_only: false,

@@ -66,6 +66,19 @@ pub(crate) fn request(
         broker: None,
     };
     services.metrics.count_request(row);
+    // Kafka's `kafka.request.logger`. Only the header is logged: bodies hold records and passwords.
+    tracing::debug!(
+        target: "request",
+        api = entry.name,
+        version = ctx.version,
+        correlation_id = ctx.correlation_id,
+        client_id = ctx.client_id.as_deref(),
+        principal = %connection.visitor.session().principal(),
+        peer = %connection.peer,
+        listener = &*connection.listener,
+        bytes = ctx.frame_bytes,
+        "received a request"
+    );
     if connection.visitor.session().is_expired(now.mono) && !AUTHENTICATING.contains(&entry.key) {
         return disconnect("the client was to authenticate again by now".to_owned());
     }

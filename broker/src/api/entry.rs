@@ -27,6 +27,7 @@ pub(crate) struct ApiEntry {
     pub versions: RangeInclusive<i16>,
     pub route: Route,
     pub controller_within: Duration,
+    pub is_local: fn(i16, &Bytes) -> bool,
     dispatch: fn(&RequestContext, Bytes) -> Dispatched,
 }
 
@@ -42,6 +43,7 @@ impl ApiEntry {
             versions: H::VERSIONS,
             route: H::ROUTE,
             controller_within: H::CONTROLLER_WITHIN,
+            is_local: H::is_local,
             dispatch: dispatch::<H>,
         }
     }

@@ -307,7 +307,8 @@ mod tests {
         let (storage, clocks) =
             (Storage::Memory, Some(clock.clone() as crate::platform::clock::Clock));
         let host = Host::System;
-        let options = BrokerOptions { config, storage, seed: Some(1), clock: clocks, host };
+        let options =
+            BrokerOptions { config, storage, seed: Some(1), clock: clocks, host, log_filter: None };
         // Alone, it knows of no controller elsewhere either.
         let broker = Broker::start(options).await.unwrap();
         let address = ([127, 0, 0, 1], 1).into();

@@ -16,6 +16,7 @@ use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::time::Duration;
 
+use bytes::Bytes;
 use kafka_protocol::protocol::Request;
 use ottla_rights::Completion;
 
@@ -42,6 +43,11 @@ pub(crate) trait ApiHandler: 'static {
     const CONTROLLER_WITHIN: Duration = Duration::from_secs(60);
 
     fn handle(ctx: &RequestContext, request: Self::Request) -> Reply<ResponseOf<Self>>;
+
+    /// Whether a request concerns only the broker that received it, and is not forwarded to the controller.
+    fn is_local(_version: i16, _body: &Bytes) -> bool {
+        false
+    }
 
     /// Takes out of a request what would change more partitions than its client may change by now
     /// (KIP-599), and tells so in the answer.

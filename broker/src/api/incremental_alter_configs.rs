@@ -2,27 +2,31 @@
 //!
 //! Behaviour: sets, deletes, appends to and subtracts from single configs (KIP-339) of topics, this
 //! broker, all brokers (empty name), groups and client metrics subscriptions; a resource changes in
-//! all of its keys or in none. Broker loggers (KIP-412): the level of `root` can't be changed while
-//! running, and there are no others.
-//! Differences from Apache Kafka: that one.
+//! all of its keys or in none. Log levels (KIP-412) change on the broker that receives the request,
+//! until it restarts.
+//! Differences from Apache Kafka: in a cluster, loggers need a request without other resources, which is how
+//! Java's admin client sends them.
 
+use bytes::Bytes;
 use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+use kafka_protocol::protocol::Decodable;
 use ottla_coordinator::metadata::{
     AlterTarget, ConfigChange, ControllerError,
     IncrementalAlterConfigs as IncrementalAlterConfigsCommand, ResourceAlterations, ResourceType,
     Validation,
 };
-use ottla_protocol::model::NodeId;
+use tracing::level_filters::LevelFilter;
 
 use super::handler::{ApiHandler, Reply, RequestContext, Route};
 use super::{alter_configs, wire};
+use crate::loggers::{self, LEVELS};
 
+const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
-const ROOT_LOGGER: &str = "root";
 
 #[derive(Debug)]
 pub(crate) struct IncrementalAlterConfigs;
@@ -32,6 +36,13 @@ impl ApiHandler for IncrementalAlterConfigs {
     const NAME: &'static str = "IncrementalAlterConfigs";
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const ROUTE: Route = Route::Controller;
+
+    fn is_local(version: i16, body: &Bytes) -> bool {
+        let is_logger =
+            |of: &AlterConfigsResource| of.resource_type == ResourceType::BrokerLogger.id();
+        IncrementalAlterConfigsRequest::decode(&mut body.clone(), version)
+            .is_ok_and(|request| request.resources.iter().all(is_logger))
+    }
 
     fn handle(
         ctx: &RequestContext,
@@ -44,7 +55,7 @@ impl ApiHandler for IncrementalAlterConfigs {
         // Loggers are no metadata: they are answered here, in their place among the others.
         let loggers: Vec<Option<Result<(), ControllerError>>> = resources
             .iter()
-            .map(|of| is_logger(&of.target).then(|| alter_logger(of, ctx.services.node_id)))
+            .map(|of| is_logger(&of.target).then(|| alter_logger(ctx, of, request.validate_only)))
             .collect();
         let command = IncrementalAlterConfigsCommand {
             through: ctx.through,
@@ -52,7 +63,12 @@ impl ApiHandler for IncrementalAlterConfigs {
             validation: Validation::from_validate_only(request.validate_only),
         };
         Reply::staged(async move {
-            let altered = alter_configs::submit(&controller, command, targets).await;
+            let altered = if loggers.iter().all(Option::is_some) {
+                // No controller is needed: log levels matter most when there is none.
+                targets.into_iter().map(|target| (target, (0, None))).collect()
+            } else {
+                alter_configs::submit(&controller, command, targets).await
+            };
             let responses = altered.into_iter().zip(loggers).map(|((target, outcome), logger)| {
                 let (code, message) = logger.map_or(outcome, wire::outcome);
                 AlterConfigsResourceResponse::default()
@@ -88,8 +104,13 @@ fn is_logger(target: &AlterTarget) -> bool {
     target.kind == ResourceType::BrokerLogger.id()
 }
 
-/// Kafka's `RuntimeLoggerManager`, for a process whose log levels are set when it starts.
-fn alter_logger(of: &ResourceAlterations, node: NodeId) -> Result<(), ControllerError> {
+/// Kafka's `RuntimeLoggerManager`: applies all changes of a resource, or none.
+fn alter_logger(
+    ctx: &RequestContext,
+    of: &ResourceAlterations,
+    validate_only: bool,
+) -> Result<(), ControllerError> {
+    let node = ctx.through;
     let refuse = |text: String| Err(ControllerError::InvalidRequest(text));
     let nulls: Vec<&str> = of
         .changes
@@ -109,27 +130,65 @@ fn alter_logger(of: &ResourceAlterations, node: NodeId) -> Result<(), Controller
         }
         Ok(_) => {}
     }
-    // No level can be changed, so the first change decides.
-    of.changes.first().map_or(Ok(()), |change| Err(refused_level(change)))
+    if node != ctx.services.node_id {
+        return refuse(
+            "Send BROKER_LOGGER changes in a request without other resources".to_owned(),
+        );
+    }
+    let changes = of.changes.iter().map(level_change).collect::<Result<Vec<_>, _>>()?;
+    let Some(filter) = &ctx.services.log_filter else {
+        return refuse(
+            "This broker is embedded in a program that sets the log levels itself".to_owned(),
+        );
+    };
+    if validate_only {
+        return Ok(());
+    }
+    for (change, (targets, level)) in of.changes.iter().zip(changes) {
+        targets.iter().for_each(|target| filter.set_level(target, level));
+        tracing::warn!(
+            logger = change.key,
+            new_level = change.value,
+            "changed a log level until the next restart"
+        );
+    }
+    Ok(())
 }
 
-fn refused_level(change: &ConfigChange) -> ControllerError {
-    let operation = match change.operation {
-        APPEND => "APPEND",
-        SUBTRACT => "SUBTRACT",
-        DELETE if change.key == ROOT_LOGGER => {
-            let text = "Removing the log level of the root logger is not allowed";
-            return ControllerError::InvalidRequest(text.to_owned());
-        }
-        _ if change.key == ROOT_LOGGER => {
-            let text = "The log level is set at start: restart with OTTLA_LOG set to the level";
-            return ControllerError::InvalidRequest(text.to_owned());
-        }
-        _ => {
-            let text = format!("Logger {} does not exist!", change.key);
-            return ControllerError::InvalidConfig(text);
-        }
+/// The log targets of a change, and their new level; `None` removes an override.
+fn level_change(
+    change: &ConfigChange,
+) -> Result<(&'static [&'static str], Option<LevelFilter>), ControllerError> {
+    let refuse = |text: String| Err(ControllerError::InvalidRequest(text));
+    let not_allowed =
+        |name: &str| format!("{name} operation is not allowed for the BROKER_LOGGER resource");
+    match change.operation {
+        SET | DELETE => {}
+        APPEND => return refuse(not_allowed("APPEND")),
+        SUBTRACT => return refuse(not_allowed("SUBTRACT")),
+        other => return refuse(format!("Unknown operation type {other}")),
+    }
+    let Some(targets) = loggers::targets(&change.key) else {
+        return Err(ControllerError::InvalidConfig(format!(
+            "Logger {} does not exist!",
+            change.key
+        )));
     };
-    let text = format!("{operation} operation is not allowed for the BROKER_LOGGER resource");
-    ControllerError::InvalidRequest(text)
+    if change.operation == DELETE {
+        return match change.key.as_str() {
+            loggers::ROOT => {
+                refuse("Removing the log level of the root logger is not allowed".to_owned())
+            }
+            _ => Ok((targets, None)),
+        };
+    }
+    let asked = change.value.as_deref().unwrap_or_default();
+    match LEVELS.iter().find(|(name, _)| *name == asked) {
+        Some((_, level)) => Ok((targets, Some(*level))),
+        None => Err(ControllerError::InvalidConfig(format!(
+            "Cannot set the log level of {} to {asked} as it is not a supported log level. Valid log levels are {}",
+            change.key,
+            LEVELS.map(|(name, _)| name).join(", ")
+        ))),
+    }
 }

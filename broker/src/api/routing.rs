@@ -14,6 +14,7 @@ pub(super) fn carry_out(ctx: &RequestContext, api: &'static ApiEntry, body: Byte
     if api.route == Route::Controller
         && let Some(cluster) = ctx.services.cluster()
         && !cluster.controller().here
+        && !(api.is_local)(ctx.version, &body)
     {
         return to_controller(ctx, api, body);
     }

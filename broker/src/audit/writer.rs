@@ -89,6 +89,17 @@ impl Place {
     }
 }
 
+/// Finds what would make [`Place::open`] fail, without creating anything.
+pub(crate) fn check(place: &AuditPlace) -> Result<(), AuditError> {
+    let AuditPlace::File(path) = place else { return Ok(()) };
+    match OpenOptions::new().append(true).open(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(AuditError { path: path.clone(), error })
+        }
+        _ => Ok(()),
+    }
+}
+
 fn open(path: &Path) -> io::Result<File> {
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder)?;

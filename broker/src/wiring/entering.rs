@@ -61,11 +61,16 @@ pub(super) async fn stored(
             Ok((stored, entry.ports))
         }
         plan => {
-            let links = Links::new(entry.config, &entry.ports, host, access, &entry.clock)?;
+            let port = entry.ports.first().map(BoundListener::named);
+            let links = Links::new(entry.config, port.as_ref(), host, access, &entry.clock)?;
+            entry.refusal_to_form = links.refusal_to_form;
             (entry.dial, entry.door) = (links.dial, links.door);
             match plan {
                 Plan::Several(list) => entry.list = list,
                 Plan::First(address) => {
+                    if let Some(refusal) = entry.refusal_to_form.take_if(|_| file.is_new()) {
+                        return Err(StartError::OpenCluster(refusal));
+                    }
                     entry.list = vec![address.clone()];
                     entry.first = Some(address);
                 }

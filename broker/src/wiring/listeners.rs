@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,14 +23,14 @@ use crate::platform::sockets::{self, Addresses, BoundListener, SocketOptions};
 
 /// Whether other brokers connect to a listener: controller listeners, or that of brokers among themselves
 /// where a node has none.
-pub(super) fn is_for_peers(config: &BrokerConfig, bound: &BoundListener) -> bool {
+pub(super) fn is_for_peers(config: &BrokerConfig, listener: &str) -> bool {
     let role = |name: &str| config.listeners.listeners.iter().find(|of| of.name == *name);
     let controllers =
         config.listeners.listeners.iter().any(|of| of.role == ListenerRole::Controller);
     if controllers {
-        return role(&bound.name).is_some_and(|of| of.role == ListenerRole::Controller);
+        return role(listener).is_some_and(|of| of.role == ListenerRole::Controller);
     }
-    *bound.name == *config.listeners.inter_broker
+    listener == config.listeners.inter_broker
 }
 
 /// Where peers find this node, as `host:port`.
@@ -82,6 +82,35 @@ pub(super) async fn bind_all(
         bound.push(listening.map_err(|error| place.refused(error))?);
     }
     Ok(bound)
+}
+
+/// Finds the bind errors that the configuration alone causes: a host that is not this machine's, and an HTTP
+/// port that a listener has too. Returns the listeners for other brokers.
+pub(super) fn check_addresses(
+    config: &BrokerConfig,
+) -> Result<Vec<(Arc<str>, SocketAddr)>, StartError> {
+    let local = |place: Place<'_>| {
+        let address = place.addresses()?.first;
+        // An unconnected UDP socket on any port: the configured port may belong to the running broker.
+        UdpSocket::bind((address.ip(), 0)).map_err(|error| place.refused(error))?;
+        Ok::<_, StartError>(address)
+    };
+    let mut all = Vec::new();
+    for listener in &config.listeners.listeners {
+        all.push((Arc::<str>::from(listener.name.as_str()), local(Place::of(listener))?));
+    }
+    if let Some(http) = &config.http {
+        let place = Place { listener: HTTP, host: &http.host, port: http.port };
+        let own = local(place)?;
+        let overlaps =
+            |ip: IpAddr| ip == own.ip() || ip.is_unspecified() || own.ip().is_unspecified();
+        if own.port() != 0 && all.iter().any(|(_, it)| it.port() == own.port() && overlaps(it.ip()))
+        {
+            return Err(place.refused(io::ErrorKind::AddrInUse.into()));
+        }
+    }
+    all.retain(|(name, _)| is_for_peers(config, name));
+    Ok(all)
 }
 
 /// Health and metrics are for the operating system's users: a simulated host has none.

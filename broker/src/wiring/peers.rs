@@ -6,6 +6,7 @@
 //! certificate of the same authority; nobody but brokers knows the secret of a cluster.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -14,7 +15,7 @@ use ottla_config::security::{ListenerSecurity, SecretConfig};
 use ottla_config::{BrokerConfig, Secret};
 use ottla_gate::PeerWay;
 use ottla_replication::peer::{Dial, PeerStream};
-use ottla_security::cluster_secret;
+use ottla_security::{Principal, cluster_secret};
 
 use self::guard::{Guard, Seldom, Stance};
 use super::StartError;
@@ -22,7 +23,6 @@ use crate::access::{Access, AccessError};
 use crate::cluster::port::Door;
 use crate::platform::clock::Clock;
 use crate::platform::host::Host;
-use crate::platform::sockets::BoundListener;
 
 mod accounts;
 mod guard;
@@ -31,6 +31,8 @@ mod guard;
 pub(super) struct Links {
     pub(super) dial: Arc<dyn Dial>,
     pub(super) door: Option<Arc<dyn Door>>,
+    /// Why this node must not form a new cluster. It may still restart in, or join, one that exists.
+    pub(super) refusal_to_form: Option<String>,
 }
 
 /// What both ends of a link go by.
@@ -46,13 +48,13 @@ impl Links {
     /// What the listener of peers asks for, of others and of this one.
     pub(super) fn new(
         config: &BrokerConfig,
-        ports: &[BoundListener],
+        port: Option<&(Arc<str>, SocketAddr)>,
         host: &Host,
         access: &Access,
         clock: &Clock,
     ) -> Result<Self, StartError> {
-        let Some(port) = ports.first() else { return Ok(Self::open(host)) };
-        let name = port.name.to_string();
+        let Some((name, address)) = port else { return Ok(Self::open(host)) };
+        let name = name.to_string();
         let Some(asked) = config.security.listener(&name) else { return Ok(Self::open(host)) };
         let mut listeners = config.listeners.listeners.iter();
         let is_shared = !listeners.any(|of| of.role == ListenerRole::Controller);
@@ -69,11 +71,22 @@ impl Links {
             }
             None if !asked.is_open() => return Err(StartError::UnprovenPeers(name)),
             None => {
-                warn_of_open(config, port);
-                return Ok(Self::open(host));
+                let refusal_to_form = refusal_to_form(config, &name, access);
+                if refusal_to_form.is_some()
+                    || (accounts::are_asked(config) && !address.ip().is_loopback())
+                {
+                    tracing::warn!(%address, "{}", open_listener(&name));
+                }
+                return Ok(Self { refusal_to_form, ..Self::open(host) });
             }
         };
         let Proof { asked, ways, stance, is_unasked } = proof;
+        let is_optional = matches!(stance, Stance::Set { is_required: false });
+        if is_optional && !is_unasked {
+            tracing::warn!(%address, "{}", optional_authentication(&name));
+        }
+        let refusal_to_form = (is_optional && must_be_closed(config, access))
+            .then(|| format!("{REFUSAL}: {}", optional_authentication(&name)));
         let stance = Arc::new(stance);
         let has_secret = is_unasked || config.security.peers.secret.is_some();
         let guard = Guard {
@@ -97,11 +110,12 @@ impl Links {
                 said,
             }),
             door: Some(Arc::new(guard)),
+            refusal_to_form,
         })
     }
 
     fn open(host: &Host) -> Self {
-        Self { dial: Arc::new(host.clone()), door: None }
+        Self { dial: Arc::new(host.clone()), door: None, refusal_to_form: None }
     }
 }
 
@@ -193,17 +207,39 @@ fn way(config: &BrokerConfig, name: &str, asked: &ListenerSecurity) -> Result<Pe
     Ok(way.map_err(AccessError::from)?)
 }
 
-/// A back door beside guarded ones, which other machines can reach.
-fn warn_of_open(config: &BrokerConfig, port: &BoundListener) {
-    if accounts::are_asked(config) && !port.address.ip().is_loopback() {
-        tracing::warn!(
-            listener = %port.name,
-            address = %port.address,
-            "whoever reaches this listener can join as a broker, and do everything, while clients are asked \
-             who they are: `ottla cluster secret FILE` makes a secret that brokers know each other by, for \
-             ottla.cluster.secret.file"
-        );
-    }
+const REFUSAL: &str = "refusing to form a new cluster whose ACLs anyone could bypass";
+
+/// Whether an open controller listener would defeat the authorizer. It does not where anonymous clients are
+/// super users anyway.
+fn must_be_closed(config: &BrokerConfig, access: &Access) -> bool {
+    let restricts =
+        access.authorizer().is_some_and(|it| !it.super_users.contains(&Principal::anonymous()));
+    restricts && !config.security.peers.allows_unauthenticated
+}
+
+fn refusal_to_form(config: &BrokerConfig, listener: &str, access: &Access) -> Option<String> {
+    must_be_closed(config, access).then(|| {
+        format!(
+            "{REFUSAL}: {}. If a firewall protects the listener, set \
+             ottla.cluster.allow.unauthenticated=true instead",
+            open_listener(listener)
+        )
+    })
+}
+
+fn open_listener(listener: &str) -> String {
+    format!(
+        "the controller listener {listener} authenticates nobody, so anyone who reaches it can join as a \
+         broker with all permissions. Run `ottla cluster secret FILE`, copy the file to every node, and set \
+         ottla.cluster.secret.file=FILE"
+    )
+}
+
+fn optional_authentication(listener: &str) -> String {
+    format!(
+        "with ottla.cluster.secret.required=false anyone who reaches the controller listener {listener} can \
+         join as a broker. The setting is for the rolling restart of an existing cluster; remove it"
+    )
 }
 
 struct ProvingDial {

@@ -7,15 +7,15 @@ use std::path::PathBuf;
 use clap::Args;
 use ottla_config::catalog;
 use ottla_config::key::Scope;
-use ottla_config::secret::is_sensitive;
+use ottla_config::secret::{is_sensitive, redacted};
 use serde::Serialize;
 
 use super::SECRET;
-use crate::failure::Failure;
+use crate::exit::Exit;
 use crate::output::{Column, Report};
 use crate::rows;
-use crate::server::environment;
 use crate::server::sources::{of_file, origin_text};
+use crate::server::{check, environment};
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("KEY", "name"),
@@ -45,6 +45,9 @@ pub(crate) struct ShowArgs {
 pub(crate) struct CheckArgs {
     /// A server configuration: TOML, or Kafka's server.properties
     file: PathBuf,
+    /// A key as `serve --set` would take it
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    settings: Vec<String>,
 }
 
 #[derive(Serialize, Debug)]
@@ -67,7 +70,7 @@ pub(super) fn show(args: &ShowArgs) -> Report {
         .iter()
         .map(|(name, value)| Item {
             name: name.clone(),
-            value: Some(hidden(name, value)),
+            value: Some(hidden(name, loaded.unresolved.get(name).unwrap_or(value))),
             origin: loaded.origins.get(name).map(origin_text).unwrap_or_default(),
         })
         .collect();
@@ -83,48 +86,33 @@ pub(super) fn show(args: &ShowArgs) -> Report {
         items.sort_by(|left, right| left.name.cmp(&right.name));
     }
     let mut report = Report::table("config show", COLUMNS, rows::all(&items));
+    report.notes.extend(loaded.warnings().iter().map(|text| format!("warning: {text}")));
     report.notes.extend(loaded.notes);
     report
 }
 
 /// Whether the server would take the file; exit code 3 when it would not.
 pub(super) fn check(args: &CheckArgs) -> Report {
-    match of_file(Some(&args.file), Vec::new(), &[]) {
-        Ok(loaded) => {
-            let checked = ottla_config::BrokerConfig::from_layers(&loaded.layers());
-            let items: Vec<_> =
-                loaded.notes.iter().map(|note| serde_json::json!({ "note": note })).collect();
-            let mut report = Report::table("config check", NOTES, items);
-            match checked {
-                Ok(_) => {
-                    report.text = Some(String::new());
-                    let count = loaded.values.len();
-                    report.notes = loaded.notes;
-                    report.notes.push(format!("{}: {count} keys, valid", args.file.display()));
-                }
-                Err(error) => {
-                    let failure = Failure::new(
-                        "BAD_CONFIG",
-                        error.to_string(),
-                        crate::exit::Exit::ConditionNotMet,
-                    );
-                    report.errors.push(failure.about(args.file.display().to_string()));
-                }
-            }
-            report
-        }
-        Err(failures) => {
-            let failures = failures.into_iter().map(|mut failure| {
-                if failure.code == "BAD_CONFIG" {
-                    failure.exit = crate::exit::Exit::ConditionNotMet;
-                }
-                failure
-            });
-            Report::table("config check", NOTES, Vec::new()).with_errors(failures.collect())
-        }
+    let check::Checked { keys, mut notes, warnings, mut errors } =
+        check::run(&args.file, &args.settings);
+    notes.extend(warnings.iter().map(|text| format!("warning: {text}")));
+    let items = notes.iter().map(|note| serde_json::json!({ "note": note })).collect();
+    if errors.is_empty() {
+        let but = if warnings.is_empty() { "" } else { ", with the warnings above" };
+        notes.push(format!("{}: {keys} keys, valid{but}", args.file.display()));
+    }
+    // A file that cannot be read is a usage error, not a verdict.
+    if args.file.exists() {
+        errors.iter_mut().for_each(|failure| failure.exit = Exit::ConditionNotMet);
+    }
+    Report {
+        text: Some(String::new()),
+        notes,
+        errors,
+        ..Report::table("config check", NOTES, items)
     }
 }
 
 fn hidden(name: &str, value: &str) -> String {
-    if is_sensitive(name) { SECRET.to_owned() } else { value.to_owned() }
+    if is_sensitive(name) { SECRET.to_owned() } else { redacted(name, value) }
 }

@@ -65,6 +65,10 @@ pub(super) fn of(
         values.insert("listeners".to_owned(), listeners);
         values.insert("controller.listener.names".to_owned(), "CONTROLLER".to_owned());
         values.insert("controller.quorum.voters".to_owned(), voters.join(","));
+        // The controllers listen on loopback only, and all of them are in this process.
+        values
+            .entry("ottla.cluster.allow.unauthenticated".to_owned())
+            .or_insert_with(|| "true".to_owned());
         for key in [
             "default.replication.factor",
             "offsets.topic.replication.factor",

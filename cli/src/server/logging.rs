@@ -4,17 +4,20 @@
 //! manager's). Invariant: stdout carries no log line.
 
 use std::io::IsTerminal;
+use std::sync::Arc;
 
+use ottla_broker::LogFilter;
+use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{Layer, Registry, fmt, registry};
+use tracing_subscriber::{Layer, Registry, fmt, registry, reload};
 
 use crate::failure::Failure;
 
 /// Starts logging at `levels` (`info`, or `warn,ottla_broker=debug`).
-pub(super) fn start(levels: Option<&str>, default: &str) -> Result<(), Failure> {
+pub(super) fn start(levels: Option<&str>, default: &str) -> Result<Arc<dyn LogFilter>, Failure> {
     let mut text = levels.unwrap_or(default).to_owned();
     if !text.contains("openraft") {
         // What concerns an operator is said by the broker in its own words.
@@ -28,9 +31,44 @@ pub(super) fn start(levels: Option<&str>, default: &str) -> Result<(), Failure> 
             .fix("levels are off, error, warn, info, debug and trace")
     })?;
     let layer = layer(std::io::stderr().is_terminal(), std::io::stderr);
+    let (reloadable, current) = reload::Layer::new(filter.clone());
     // A subscriber that is there already was set by whoever embeds us; it stays.
-    registry().with(layer.with_filter(filter)).try_init().ok();
-    Ok(())
+    registry().with(layer.with_filter(reloadable)).try_init().ok();
+    Ok(Arc::new(Levels { at_startup: filter, current }))
+}
+
+/// The filter of the process, which brokers change for `BROKER_LOGGER` requests.
+#[derive(Debug)]
+struct Levels {
+    at_startup: Targets,
+    current: reload::Handle<Targets, Registry>,
+}
+
+impl LogFilter for Levels {
+    fn level(&self, target: &str) -> LevelFilter {
+        let level = |filter: &Targets| {
+            let matching = filter.iter().filter(|(prefix, _)| target.starts_with(prefix));
+            let longest = matching.max_by_key(|(prefix, _)| prefix.len());
+            longest.map(|(_, level)| level).or_else(|| filter.default_level())
+        };
+        self.current.with_current(level).ok().flatten().unwrap_or(LevelFilter::OFF)
+    }
+
+    fn set_level(&self, target: &str, level: Option<LevelFilter>) {
+        let original = self.at_startup.iter().find(|(known, _)| *known == target);
+        let level = level.or_else(|| original.map(|(_, level)| level));
+        let change = |filter: &mut Targets| {
+            let others = filter.iter().filter(|(known, _)| *known != target);
+            let own = level.filter(|_| !target.is_empty()).map(|level| (target, level));
+            let default = level.filter(|_| target.is_empty()).or_else(|| filter.default_level());
+            *filter = others
+                .chain(own)
+                .collect::<Targets>()
+                .with_default(default.unwrap_or(LevelFilter::OFF));
+        };
+        // This fails only if another subscriber was installed first, and then the filter is not in use.
+        self.current.modify(change).ok();
+    }
 }
 
 /// Plain text for a terminal: colours would take a feature of tracing-subscriber, which complains
@@ -47,7 +85,6 @@ where
 mod tests {
     use std::fs::File;
     use std::io::{Read, Seek};
-    use std::sync::Arc;
 
     use super::*;
 
@@ -60,6 +97,24 @@ mod tests {
         let mut text = String::new();
         file.read_to_string(&mut text).expect("text");
         text
+    }
+
+    #[test]
+    fn an_override_is_removed_back_to_the_level_at_startup() {
+        let at_startup: Targets = "info,ottla_storage=error".parse().expect("valid");
+        let (_filter, current) = reload::Layer::new(at_startup.clone());
+        let levels = Levels { at_startup, current };
+        let read =
+            || ["", "audit", "ottla_storage::log"].map(|target| levels.level(target).to_string());
+        for target in ["audit", "ottla_storage"] {
+            levels.set_level(target, Some(LevelFilter::DEBUG));
+        }
+        levels.set_level("", Some(LevelFilter::WARN));
+        assert_eq!(read(), ["warn", "debug", "debug"]);
+        for target in ["audit", "ottla_storage"] {
+            levels.set_level(target, None);
+        }
+        assert_eq!(read(), ["warn", "warn", "error"]);
     }
 
     #[test]

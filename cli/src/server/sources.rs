@@ -8,6 +8,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_broker::LogFilter;
 use ottla_config::ConfigLayers;
 use ottla_config::loader::{self, EnvironmentOf, Loaded, Origin, SourceFile, Sources};
 
@@ -37,6 +38,7 @@ pub(super) struct Configured {
     pub(super) loaded: Loaded,
     pub(super) notes: Vec<String>,
     pub(super) in_memory: bool,
+    pub(super) log_filter: Option<Arc<dyn LogFilter>>,
     /// Settings for clients that lie beside the configuration, as `cert dev` makes them.
     pub(super) for_clients: Option<PathBuf>,
     /// A port that nobody else gets before the broker has it.
@@ -61,7 +63,8 @@ pub(super) fn dev(
     let settings = args.common.settings.clone();
     let environment_of = EnvironmentOf::Person;
     let file = args.file.as_deref().map(read_file).transpose().map_err(|failure| vec![failure])?;
-    let mut loaded = load(Sources { file, environment, environment_of, settings })?;
+    let mut loaded =
+        load(Sources { file, environment, environment_of, settings, ..Sources::default() })?;
     let mut default = |key: &str, value: String| {
         loaded.values.entry(key.to_owned()).or_insert(value);
     };
@@ -108,7 +111,7 @@ pub(super) fn serve(
     Ok(configured(loaded, false))
 }
 
-/// The configuration of a file alone, as `config check` and `config show` read it.
+/// The configuration of a file alone, as `config show` reads it.
 pub(crate) fn of_file(
     file: Option<&Path>,
     environment: Vec<(String, String)>,
@@ -120,12 +123,13 @@ pub(crate) fn of_file(
 
 fn configured(mut loaded: Loaded, in_memory: bool) -> Configured {
     let notes = std::mem::take(&mut loaded.notes);
-    Configured { loaded, notes, in_memory, for_clients: None, held: None }
+    Configured { loaded, notes, in_memory, log_filter: None, for_clients: None, held: None }
 }
 
 fn load(mut sources: Sources) -> Result<Loaded, Vec<Failure>> {
     // Whoever uses our commands may have their settings in the environment that a broker gets, too.
     sources.environment.retain(|(variable, _)| !settings::is_for_clients_alone(variable));
+    sources.lookup = settings::SYSTEM;
     loader::load(&sources).map_err(|error| {
         error
             .problems

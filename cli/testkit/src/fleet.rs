@@ -260,6 +260,7 @@ mod tests {
                 seed: None,
                 clock: None,
                 host: Host::System,
+                log_filter: None,
             }
         };
         (1..).zip(doors).map(one).collect()

@@ -6,6 +6,7 @@
 
 mod broker_log;
 mod certificates;
+mod configuration;
 mod doctor;
 mod kafka_tools;
 mod lifetime;

@@ -271,6 +271,7 @@ impl Builder {
                 format!("node.id={node}"),
                 format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://{own}"),
                 "controller.listener.names=CONTROLLER".to_owned(),
+                "ottla.cluster.allow.unauthenticated=true".to_owned(),
                 format!("controller.quorum.voters={}", voters.join(",")),
                 "offsets.topic.replication.factor=3".to_owned(),
             ]);
@@ -292,6 +293,7 @@ impl Builder {
                 .map(|(_, by)| Ahead::clock(by))
                 .or_else(|| self.clock.clone()),
             host: Host::System,
+            log_filter: None,
         })
     }
 }

@@ -37,6 +37,7 @@ impl Listening {
             seed: Some(1),
             clock,
             host: Host::System,
+            log_filter: None,
         };
         let broker = runtime.block_on(Broker::start(options))?;
         Ok(Self { broker, runtime: Some(runtime) })

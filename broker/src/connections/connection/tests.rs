@@ -45,6 +45,7 @@ impl Bench {
             seed: Some(1),
             clock: Some(clock.clone()),
             host: Host::System,
+            log_filter: None,
         });
         let broker = broker.await.unwrap();
 

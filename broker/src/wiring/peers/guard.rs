@@ -196,11 +196,10 @@ impl Door for Guard {
         if self.is_unasked && !holds {
             tracing::warn!(
                 listener = self.entrance.listener(),
-                "whoever reaches this listener can join as a broker, and do everything: this cluster began \
-                 when brokers proved nothing to each other. Once all of them run this release, set \
-                 ottla.cluster.secret.required=true on each and restart them one by one: then a broker needs \
-                 the password of a super user in its settings. Where controllers run on nodes of their own, \
-                 which have no passwords, use `ottla cluster secret FILE` instead"
+                "anyone who reaches this listener can join as a broker with all permissions, because this \
+                 cluster does not require brokers to authenticate. If every node has a super user's password \
+                 in its settings, set ottla.cluster.secret.required=true on each and restart them one by \
+                 one. Otherwise run `ottla cluster secret FILE` and set ottla.cluster.secret.file on every node"
             );
         }
         holds

@@ -50,7 +50,8 @@ async fn start_on(storage: Storage, settings: &[&str]) -> Broker {
     let settings = own.iter().chain(settings).map(|text| (*text).to_owned()).collect();
     let config = loader::load(&Sources { settings, ..Sources::default() }).unwrap().layers();
     let host = Host::System;
-    let options = BrokerOptions { config, storage, seed: Some(1), clock: None, host };
+    let options =
+        BrokerOptions { config, storage, seed: Some(1), clock: None, host, log_filter: None };
     Broker::start(options).await.unwrap()
 }
 
@@ -367,6 +368,39 @@ async fn a_cluster_that_began_open_stays_so_until_somebody_closes_it() {
         assert!(is_broker_by(&controller, "admin", "geheim").await);
         first.shutdown().await;
     }
+}
+
+#[tokio::test]
+async fn controllers_with_an_authorizer_do_not_form_an_open_cluster() {
+    let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let addresses = [free_address(), free_address()];
+    let start = |node: usize| {
+        let settings = vec![
+            format!("node.id={}", node + 1),
+            format!("listeners=CONTROLLER://{}", addresses[node]),
+            format!("controller.quorum.bootstrap.servers={}", addresses.join(",")),
+            format!("authorizer.class.name={class}"),
+            "process.roles=controller".to_owned(),
+            "controller.listener.names=CONTROLLER".to_owned(),
+            "ottla.http.listener=".to_owned(),
+        ];
+        let config = loader::load(&Sources { settings, ..Sources::default() }).unwrap().layers();
+        let (storage, host) = (Storage::Memory, Host::System);
+        Box::pin(Broker::start(BrokerOptions {
+            config,
+            storage,
+            seed: None,
+            clock: None,
+            host,
+            log_filter: None,
+        }))
+    };
+    let started = tokio::select! {
+        first = start(0) => first,
+        second = start(1) => second,
+    };
+    let refusal = started.unwrap_err().to_string();
+    assert!(refusal.contains("refusing to form") && refusal.contains("secret.file"), "{refusal}");
 }
 
 #[tokio::test]

@@ -586,6 +586,7 @@ fn options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error::Error
         seed: Some(machine.seed ^ life),
         clock: Some(Arc::new(HostClock::new(machine.skew.clone()))),
         host: Host::Simulated(Arc::new(network)),
+        log_filter: None,
     })
 }
 

@@ -34,6 +34,7 @@ const FLOORS: &[(&str, &[&str])] = &[
             "api/wire",
             "audit",
             "endpoints",
+            "loggers",
             "quotas",
             "second_tier",
             "services",

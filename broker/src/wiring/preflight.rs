@@ -1,0 +1,108 @@
+//! The first part of a start, which binds no port and writes nothing, and `config check` on top of it.
+//!
+//! Owns: every refusal that follows from the configuration and the files that it names. Never: a rule of its
+//! own; [`check`] calls what the start calls. A new step of the start that can refuse a configuration belongs
+//! in [`Preflight::run`], so that `config check` has it too.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ottla_config::BrokerConfig;
+use ottla_gate::Machine;
+use ottla_objects::ObjectStore;
+use ottla_protocol::model::NodeId;
+use ottla_replication::replicas::OpenError;
+use ottla_storage::checkpoint::MetaProperties;
+use ottla_storage::fs::FileSystem;
+use ottla_storage::log_dir::{LogDirError, is_blank};
+
+use super::listeners::check_addresses;
+use super::peers::Links;
+use super::{BrokerOptions, StartError, storage, tiers};
+use crate::access::{Access, AccessError};
+use crate::audit;
+use crate::cluster::identity::IdentityFile;
+use crate::cluster::plan::Plan;
+use crate::platform::clock::SystemClock;
+use crate::platform::live_config::Configuration;
+
+/// What a start builds from the configuration alone.
+pub(super) struct Preflight {
+    pub(super) access: Access,
+    pub(super) tier: Option<tiers::Place>,
+}
+
+impl Preflight {
+    pub(super) fn run(
+        config: &BrokerConfig,
+        machine: &Machine,
+        disk: (&Arc<dyn FileSystem>, &[PathBuf]),
+        store: Option<Arc<dyn ObjectStore>>,
+    ) -> Result<Self, StartError> {
+        let access = Access::new(config, machine)?;
+        Ok(Self { access, tier: tiers::Place::of(config, machine, disk, store)? })
+    }
+}
+
+/// Finds what would stop a broker from starting, without starting it. Logs the same warnings as a start.
+///
+/// # Errors
+/// The error that the start would end with. Ports in use and other nodes are not looked at.
+pub fn check(options: BrokerOptions) -> Result<(), StartError> {
+    // A runtime that is never driven: tasks such as the download of OAuth keys are spawned but never run.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(StartError::Runtime)?;
+    let entered = runtime.enter();
+    let checked = check_entered(options);
+    drop(entered);
+    runtime.shutdown_background();
+    checked
+}
+
+fn check_entered(options: BrokerOptions) -> Result<(), StartError> {
+    let mut config = Configuration::of(options.config)?.broker;
+    // Opening the audit log would create it.
+    if let Some(audit) = config.security.audit.take() {
+        audit::check(&audit.place).map_err(AccessError::from)?;
+    }
+    let (fs, dirs) = storage(&options.storage, &config);
+    let machine = Machine { clock: SystemClock::shared(), host: options.host };
+    let Preflight { access, .. } = Preflight::run(&config, &machine, (&fs, &dirs), None)?;
+    let ports = check_addresses(&config)?;
+    check_directories(&*fs, &dirs, NodeId(config.node.node_id)).map_err(OpenError::Directory)?;
+    let file = IdentityFile::new(fs, dirs);
+    let numbers: Vec<u16> = ports.iter().map(|(_, address)| address.port()).collect();
+    if Plan::of(&config, &file, &numbers) == Plan::Alone {
+        return Ok(());
+    }
+    let links = Links::new(&config, ports.first(), &machine.host, &access, &machine.clock)?;
+    // Only a start can tell whether such a node forms a cluster or joins one that exists.
+    match links.refusal_to_form.filter(|_| config.node.quorum.is_controller && file.is_new()) {
+        Some(refusal) => Err(StartError::OpenCluster(refusal)),
+        None => Ok(()),
+    }
+}
+
+/// Refuses log directories of another node, and a list in which no directory can be created.
+fn check_directories(
+    fs: &dyn FileSystem,
+    dirs: &[PathBuf],
+    wanted: NodeId,
+) -> Result<(), LogDirError> {
+    for path in dirs {
+        if let Ok(Some(meta)) = MetaProperties::read(fs, path)
+            && meta.node_id != wanted
+            && !is_blank(fs, path, &meta)
+        {
+            return Err(LogDirError::OtherNode { path: path.clone(), found: meta.node_id, wanted });
+        }
+    }
+    let is_blocked = |path: &PathBuf| path.ancestors().any(std::path::Path::is_file);
+    match dirs.first().filter(|_| dirs.iter().all(is_blocked)) {
+        Some(path) => {
+            Err(LogDirError::Io { path: path.clone(), source: io::ErrorKind::NotADirectory.into() })
+        }
+        None => Ok(()),
+    }
+}

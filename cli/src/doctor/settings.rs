@@ -1,0 +1,76 @@
+//! Settings of brokers and topics that affect security or data but have no effect in Ottla.
+//!
+//! Owns: fetching the settings; `ottla_config::ignored` classifies them. Never: reports on Apache Kafka,
+//! where they do have an effect, or on resources that the client may not describe.
+
+use kafka_protocol::messages::DescribeConfigsRequest;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::protocol::StrBytes;
+use ottla_client::Client;
+use ottla_client::configs::{self, Resource};
+use ottla_client::metadata::ClusterView;
+use ottla_config::catalog::{self, OTTLA_PREFIX};
+use ottla_config::describe::ConfigSource;
+use ottla_config::ignored;
+use ottla_config::key::Scope;
+use ottla_config::layers::Values;
+
+use super::{Outcome, Step, Timer};
+
+/// Keeps each DescribeConfigs request small.
+const TOPICS_PER_REQUEST: usize = 1_000;
+
+pub(super) async fn look(client: &Client, view: &ClusterView) -> Vec<Step> {
+    let of_brokers = view.brokers.iter().map(|broker| of_broker(client, broker.id));
+    let of_brokers: Vec<Vec<Step>> =
+        futures_util::future::join_all(of_brokers).await.into_iter().flatten().collect();
+    if of_brokers.is_empty() {
+        return Vec::new();
+    }
+    let mut steps = of_brokers.concat();
+    let topics: Vec<String> = view.topics.iter().map(|topic| topic.name.clone()).collect();
+    for names in topics.chunks(TOPICS_PER_REQUEST) {
+        steps.extend(of_topics(client, names).await);
+    }
+    steps
+}
+
+/// `None` if the broker does not answer in time or is not Ottla.
+async fn of_broker(client: &Client, id: i32) -> Option<Vec<Step>> {
+    let resource = Resource::Broker(Some(id));
+    let describing = configs::describe(client, &resource);
+    let entries =
+        tokio::time::timeout(client.options().dial_patience, describing).await.ok()?.ok()?;
+    entries.iter().find(|entry| entry.name.starts_with(OTTLA_PREFIX))?;
+    let set = entries.into_iter().filter(|entry| entry.source != ConfigSource::Default.name());
+    let values: Values = set.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect();
+    Some(ignored::warnings(&values).iter().map(|warning| step(&resource, warning)).collect())
+}
+
+async fn of_topics(client: &Client, names: &[String]) -> Vec<Step> {
+    let keys: Vec<StrBytes> =
+        ignored::topic_keys().map(|key| StrBytes::from_static_str(key.name)).collect();
+    let resource = |name: &String| {
+        DescribeConfigsResource::default()
+            .with_resource_type(Resource::Topic(name.clone()).code())
+            .with_resource_name(StrBytes::from_string(name.clone()))
+            .with_configuration_keys(Some(keys.clone()))
+    };
+    let request =
+        DescribeConfigsRequest::default().with_resources(names.iter().map(resource).collect());
+    let Ok(response) = client.any(|_| request.clone()).await else { return Vec::new() };
+    let mut steps = Vec::new();
+    for result in &response.results {
+        let topic = Resource::Topic(result.resource_name.to_string());
+        let own = result.configs.iter().filter(|it| it.config_source == ConfigSource::Topic.code());
+        let warnings = own.filter_map(|config| {
+            ignored::of_key(catalog::lookup(Scope::Topic, &config.name)?, config.value.as_deref()?)
+        });
+        steps.extend(warnings.map(|warning| step(&topic, &warning)));
+    }
+    steps
+}
+
+fn step(resource: &Resource, warning: &ignored::Warning) -> Step {
+    Timer::start("settings", resource.title()).end(Outcome::Warning, warning.to_string())
+}

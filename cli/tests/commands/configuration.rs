@@ -1,0 +1,226 @@
+//! A server's configuration: `config check`, config providers, ignored settings and log levels.
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use kafka_protocol::messages::IncrementalAlterConfigsRequest;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::protocol::StrBytes;
+use ottla_client::{Client, ClientOptions};
+
+const PROVIDER: &str = "config.providers=env
+config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
+";
+const BASE: &str = "log.dirs=data\nlisteners=PLAINTEXT://127.0.0.1:0\nottla.http.listener=\n";
+const SASL: &str = "listeners=SASL_PLAINTEXT://127.0.0.1:0
+security.inter.broker.protocol=SASL_PLAINTEXT
+sasl.enabled.mechanisms=PLAIN
+listener.name.sasl_plaintext.plain.sasl.jaas.config=x.PlainLoginModule required user_admin=";
+const QUORUM: &str = "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0
+controller.listener.names=CONTROLLER
+controller.quorum.voters=1@127.0.0.1:1
+";
+const AUTHORIZER: &str =
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
+
+fn command(folder: &Path, words: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command.args(words.split(' ')).current_dir(folder).env_clear().env("PASSWORD", "s3cret");
+    command
+}
+
+/// The exit code and everything that the command printed.
+fn run(folder: &Path, words: &str) -> (Option<i32>, String) {
+    let output = command(folder, words).output().unwrap();
+    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+fn write(folder: &Path, settings: &str) {
+    std::fs::write(folder.join("server.properties"), format!("{BASE}{settings}")).unwrap();
+}
+
+/// A server whose log goes to the file `log`. It is killed when it is dropped.
+struct Server(Child);
+
+impl Server {
+    /// The server and its bootstrap address, or the log of a start that failed.
+    fn start(folder: &Path, words: &str) -> Result<(Self, String), String> {
+        let file = std::fs::File::create(folder.join("log")).unwrap();
+        let mut server =
+            Self(command(folder, words).stdout(Stdio::piped()).stderr(file).spawn().unwrap());
+        let mut line = String::new();
+        BufReader::new(server.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        let ready: serde_json::Value = serde_json::from_str(&line).map_err(|_| log(folder))?;
+        Ok((server, ready["bootstrap"].as_str().unwrap().to_owned()))
+    }
+
+    fn serve(folder: &Path, settings: &str) -> Result<(Self, String), String> {
+        write(folder, settings);
+        Self::start(folder, "serve -c server.properties")
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
+fn log(folder: &Path) -> String {
+    std::fs::read_to_string(folder.join("log")).unwrap()
+}
+
+#[test]
+fn config_check_refuses_what_the_start_refuses() {
+    let tls = "listeners=SSL://127.0.0.1:0\nsecurity.inter.broker.protocol=SSL\nssl.keystore.location=gone.p12\n";
+    for (settings, cause) in [
+        (format!("{SASL}\"open;"), "a quote is not closed"),
+        (tls.to_owned(), "gone.p12 cannot be read"),
+        (format!("{tls}ssl.principal.mapping.rules=RULE:(.*)/$$1/"), "refers to no group"),
+        (format!("{AUTHORIZER}super.users=admin"), "super.users"),
+        (format!("{QUORUM}ottla.cluster.secret.file=gone"), "ottla.cluster.secret.file: gone"),
+        (format!("{QUORUM}{AUTHORIZER}"), "ottla cluster secret FILE"),
+        (format!("{PROVIDER}broker.rack=${{env:ZONE}}"), "cannot resolve ${env:ZONE}"),
+        ("ottla.audit.log=file:server.properties/audit".to_owned(), "ottla.audit.log"),
+        (
+            "remote.log.storage.system.enable=true\nottla.remote.store=ftp://x".to_owned(),
+            "ottla.remote.store",
+        ),
+        ("log.dirs=server.properties/data".to_owned(), "server.properties/data"),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        write(folder.path(), &settings);
+        let (exit, said) = run(folder.path(), "config check server.properties");
+        assert!(exit == Some(3) && said.contains(cause), "{settings}: {said}");
+        let log = Server::serve(folder.path(), &settings).err().expect(&settings);
+        assert!(log.contains(cause), "{settings}: {log}");
+    }
+}
+
+#[test]
+fn config_check_creates_no_files() {
+    let folder = tempfile::tempdir().unwrap();
+    write(folder.path(), &format!("{QUORUM}ottla.audit.log=file:logs/audit"));
+    let (exit, said) = run(folder.path(), "config check server.properties");
+    assert_eq!(exit, Some(0), "{said}");
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn an_existing_open_cluster_starts_with_a_warning() {
+    let folder = tempfile::tempdir().unwrap();
+    drop(Server::serve(folder.path(), QUORUM).unwrap());
+    write(folder.path(), &format!("{QUORUM}{AUTHORIZER}"));
+    let (exit, said) = run(folder.path(), "config check server.properties");
+    assert!(exit == Some(0) && said.contains("warning: the controller listener"), "{said}");
+    let _server = Server::start(folder.path(), "serve -c server.properties").unwrap();
+    assert!(log(folder.path()).contains("authenticates nobody"));
+}
+
+#[test]
+fn a_placeholder_is_resolved_and_its_value_is_never_shown() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let settings = format!("{PROVIDER}{SASL}\"${{env:PASSWORD}}\";");
+    let (_server, address) = Server::serve(folder, &settings).unwrap();
+    let client = format!(
+        "{PROVIDER}bootstrap.servers={address}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
+         sasl.jaas.config=x.PlainLoginModule required username=\"admin\" password=\"${{env:PASSWORD}}\";"
+    );
+    std::fs::write(folder.join("client"), client).unwrap();
+    let (exit, listed) = run(folder, "config list --broker 1 -v --command-config client");
+    assert_eq!(exit, Some(0), "{listed}");
+    let (exit, _) = run(folder, "topic list --command-config client -X sasl.password=s3cret");
+    assert_eq!(exit, Some(0));
+    let set = "config set --broker 1 listener.name.a.ssl.key.password=${env:PASSWORD} --command-config client";
+    let (exit, refused) = run(folder, set);
+    assert!(exit != Some(0) && refused.contains("only in the broker's own file"), "{refused}");
+    let url = "sasl.oauthbearer.jwks.endpoint.url=https://a:s3cret@localhost/keys";
+    let (_, shown) = run(
+        folder,
+        &format!(
+            "config show -c server.properties --set broker.rack=${{env:PASSWORD}} --set {url}"
+        ),
+    );
+    assert!(shown.contains("${env:PASSWORD}"), "{shown}");
+    let (_, malformed) = run(folder, "topic list -X sasl.password:s3cret");
+    for text in [listed, refused, shown, malformed, log(folder)] {
+        assert!(!text.contains("s3cret"), "{text}");
+    }
+}
+
+#[test]
+fn ignored_security_and_data_settings_are_warnings_everywhere() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let settings = "authorizer.class=x\nmetadata.log.dir=fast\nnum.io.threads=4\n";
+    let (_server, address) = Server::serve(folder, settings).unwrap();
+    run(folder, &format!("topic create t -b {address}"));
+    let (_, set) = run(
+        folder,
+        &format!("config set --topic t unclean.leader.election.enable=true -b {address}"),
+    );
+    let (exit, checked) = run(folder, "config check server.properties");
+    assert_eq!(exit, Some(3), "a misspelt key: {checked}");
+    let (_, doctor) = run(folder, &format!("doctor -b {address}"));
+    for said in [&log(folder), &checked, &doctor] {
+        let warned = |key: &str| {
+            said.lines().any(|line| line.contains(key) && line.to_lowercase().contains("warn"))
+        };
+        assert!(
+            warned("authorizer.class") && warned("metadata.log.dir") && !warned("num.io.threads"),
+            "{said}"
+        );
+    }
+    for said in [set, doctor] {
+        assert!(said.contains("unclean.leader.election.enable affects data"), "{said}");
+    }
+}
+
+/// Sets or deletes the level of a logger, and returns the error code.
+async fn alter_logger(
+    client: &Client,
+    node: i32,
+    logger: &'static str,
+    level: Option<&'static str>,
+) -> i16 {
+    let config = AlterableConfig::default()
+        .with_name(StrBytes::from_static_str(logger))
+        .with_config_operation(i8::from(level.is_none()))
+        .with_value(level.map(StrBytes::from_static_str));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(8)
+        .with_resource_name(StrBytes::from_string(node.to_string()))
+        .with_configs(vec![config]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    client.broker(node, |_| request.clone()).await.unwrap().responses[0].error_code
+}
+
+#[tokio::test]
+async fn every_broker_changes_its_log_levels_while_it_runs() {
+    let folder = tempfile::tempdir().unwrap();
+    let (_server, addresses) = Server::start(folder.path(), "dev --brokers 2 --port 0").unwrap();
+    let client = Client::connect(ClientOptions::to(addresses.split(','))).await.unwrap();
+    let logs_requests = async || {
+        let count = || log(folder.path()).matches(r#""api":"Metadata""#).count();
+        let before = count();
+        client.metadata(None).await.unwrap();
+        count() > before
+    };
+    // One of the two is not the active controller, and must not forward the request.
+    for node in [1, 2] {
+        assert!(!logs_requests().await);
+        assert_eq!(alter_logger(&client, node, "kafka.request.logger", Some("DEBUG")).await, 0);
+        assert!(logs_requests().await);
+        assert_eq!(alter_logger(&client, node, "kafka.request.logger", None).await, 0);
+    }
+    assert_eq!(alter_logger(&client, 1, "root", Some("LOUD")).await, 40);
+    assert_eq!(alter_logger(&client, 1, "absent", Some("INFO")).await, 40);
+    assert_eq!(alter_logger(&client, 1, "root", None).await, 42);
+    assert_eq!(alter_logger(&client, 1, "root", Some("DEBUG")).await, 0);
+    assert!(logs_requests().await);
+}
