@@ -2,16 +2,34 @@
 //!
 //! Owns: [`AllocateProducerIds`]. Never: gives out single ids; a broker does, from its block.
 //! Invariant: no id is in two blocks, across restarts: the log says what was given before the block
-//! is used.
+//! is used. A cluster starts at a random id, because producers outlive clusters: if a replacement also
+//! counted from 0, two producers would share an id and their batches would be dropped as duplicates.
+
+use std::ops::Range;
 
 use ottla_protocol::model::ProducerId;
 
 use super::decide::{Command, DecideContext, Decision};
 use super::image::MetadataImage;
+use super::random::Random;
 use super::record::MetadataRecord;
 
 /// Ids in one block, as Kafka's `ProducerIdsBlock`.
 pub const PRODUCER_ID_BLOCK_SIZE: i64 = 1_000;
+
+/// Where a cluster's ids start: far above those of Kafka and of earlier releases, which count from 0, and
+/// low enough to stay exact in a JSON number.
+const START: Range<i64> = 1 << 40..1 << 52;
+
+/// The first id of the next block.
+pub(super) fn next_block(image: &MetadataImage, random: &mut Random) -> ProducerId {
+    let next = image.next_producer_id();
+    if next.0 >= START.start {
+        return next;
+    }
+    let drawn = random.next_u64() % (START.end - START.start).unsigned_abs();
+    ProducerId(START.start.saturating_add_unsigned(drawn))
+}
 
 /// Takes the next block for a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -31,9 +49,9 @@ impl Command for AllocateProducerIds {
     fn decide(
         self,
         image: &MetadataImage,
-        _context: &mut DecideContext<'_>,
+        context: &mut DecideContext<'_>,
     ) -> Decision<Self::Reply> {
-        let first = image.next_producer_id();
+        let first = next_block(image, &mut context.random);
         match first.0.checked_add(PRODUCER_ID_BLOCK_SIZE) {
             None => Decision::answer(None),
             Some(next) => Decision {

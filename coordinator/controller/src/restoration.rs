@@ -17,6 +17,7 @@ use super::decide::{Command, DecideContext, Decision, Validation};
 use super::error::ControllerError;
 use super::features;
 use super::image::{ConfigMap, ConfigResource, MetadataImage};
+use super::producer_ids;
 use super::record::{MetadataRecord, ResourceType};
 use super::topic_name;
 
@@ -103,7 +104,8 @@ impl Command for RestoreCluster {
                 MetadataRecord::TierLeft { topic_id, name, partitions: left.partitions }
             },
         ));
-        let next = self.lost.next_producer_id();
+        // Not the lost cluster's counter: it may have given out more blocks after its last backup.
+        let next = producer_ids::next_block(image, &mut context.random);
         if next > image.next_producer_id() {
             records.push(MetadataRecord::ProducerIds { next });
         }
@@ -366,7 +368,7 @@ mod tests {
             image.security().credential(user, ScramHash::Sha256).map(|known| known.iterations)
         };
         assert_eq!((iterations("ann"), iterations("bob")), (Some(5_000), Some(6_000)));
-        assert_eq!(image.next_producer_id(), ProducerId(9_000));
+        assert!(image.next_producer_id() >= ProducerId(1 << 40), "not where the backup ends");
         assert!(image.tiers_left().contains_key(&Uuid::from_u128(9)));
         assert_eq!(image.feature_level(features::TIERS), 1);
         assert_eq!(image.configs(&ConfigResource::broker(NodeId(1))), None);

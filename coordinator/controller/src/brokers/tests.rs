@@ -134,6 +134,20 @@ fn blocks_of_producer_ids_do_not_overlap() {
     let mut cluster = Cluster::of(1);
     let firsts: Vec<i64> =
         (0..3).map(|_| cluster.run(AllocateProducerIds).unwrap().first.0).collect();
-    assert_eq!(firsts, [0, 1_000, 2_000]);
+    assert_eq!(firsts, [0, 1_000, 2_000].map(|step| firsts[0] + step));
     cluster.check_replay();
+}
+
+#[test]
+fn each_cluster_starts_its_producer_ids_somewhere_else() {
+    use crate::{Command as _, DecideContext};
+
+    let cluster = Cluster::of(1);
+    let mut firsts = [1_u128, 2, 3].map(|seed| {
+        let mut context = DecideContext::new(&cluster.settings, seed);
+        AllocateProducerIds.decide(&cluster.image, &mut context).reply.unwrap().first.0
+    });
+    firsts.sort_unstable();
+    assert!(firsts.iter().all(|first| (1 << 40..1 << 53).contains(first)), "{firsts:?}");
+    assert!(firsts.windows(2).all(|pair| pair[1] - pair[0] > 1 << 32), "{firsts:?}");
 }
