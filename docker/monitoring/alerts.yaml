@@ -75,6 +75,11 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations: {summary: "Another cluster was restored from the object store of {{ $labels.instance }}: move the clients there and stop this one"}
+      - alert: OttlaUploadsLate
+        expr: max by (topic) (ottla_remote_copy_lag_seconds) > max by (topic) (ottla_remote_copy_max_lag_seconds)
+        for: 2m
+        labels: {severity: page}
+        annotations: {summary: "Records of {{ $labels.topic }} have waited {{ $value | humanizeDuration }} for their upload and would be lost with the disks: see `ottla doctor`, and ottla_remote_copy_blocked_partitions for open transactions"}
       - alert: OttlaTransactionHangs
         expr: kafka_server_replicamanager_partitionswithlatetransactionscount > 0
         for: 15m

@@ -35,7 +35,7 @@ use ottla_storage::{
 };
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
-pub use remote::{RemoteMark, RemoteMarkError, RemoteRange, RemoteSource};
+pub use remote::{RemoteMark, RemoteMarkError, RemoteRange, RemoteSource, UploadLag};
 pub use submission::{Outcome, Submission, Until};
 pub use watches::WatchGuard;
 

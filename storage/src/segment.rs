@@ -9,8 +9,9 @@ use std::io::{self, IoSlice};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
-use ottla_protocol::model::{Offset, Timestamp};
+use ottla_protocol::model::{MonoTime, Now, Offset, Timestamp};
 use ottla_protocol::records::BatchHeader;
 use parking_lot::Mutex;
 
@@ -49,6 +50,8 @@ pub(crate) struct Segment {
     /// Held open while it has bytes that are not synced: another handle might miss the error.
     pinned: Option<Arc<dyn File>>,
     created: Timestamp,
+    /// When the first batch was appended; `None` where an earlier process appended it.
+    first_append: Option<MonoTime>,
     since_index: u64,
     seal: Option<Seal>,
     indexes: Mutex<Indexes>,
@@ -94,6 +97,7 @@ impl Segment {
             key: folder.handles.new_key(),
             pinned: None,
             created: now,
+            first_append: None,
             since_index: 0,
             seal: None,
             indexes: Mutex::new(Indexes::over(folder, base, lengths)),
@@ -111,6 +115,24 @@ impl Segment {
 
     pub(crate) const fn created(&self) -> Timestamp {
         self.created
+    }
+
+    /// Records the time of an append that is about to happen, if it is the segment's first.
+    pub(crate) const fn note_append(&mut self, now: MonoTime) {
+        if self.size == 0 {
+            self.first_append = Some(now);
+        }
+    }
+
+    /// How long the first batch has been in the segment. Producers choose their timestamps, so those count
+    /// only for a segment that was found on disk, and only where they are older than its opening.
+    pub(crate) fn age(&self, folder: &Folder, now: Now) -> Result<Duration, LogError> {
+        if let Some(first) = self.first_append {
+            return Ok(now.mono.since(first));
+        }
+        let first = self.first_timestamp(folder)?.filter(|first| *first >= Timestamp(0));
+        let since = first.map_or(self.created, |first| first.min(self.created));
+        Ok(Duration::from_millis(now.wall.millis_since(since).max(0).unsigned_abs()))
     }
 
     pub(crate) const fn seal(&self) -> Option<&Seal> {

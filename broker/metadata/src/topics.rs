@@ -230,6 +230,9 @@ impl Topics {
             if old.config.tier != entry.config.tier {
                 self.tiers_changed.notify_one();
             }
+        } else if entry.config.tier.is_some() {
+            // Its upload bound may be shorter than the time until the next look.
+            self.tiers_changed.notify_one();
         }
         if entry.partitions.iter().any(|slot| matches!(slot, Slot::Waiting)) {
             state.waiting.insert(entry.id);

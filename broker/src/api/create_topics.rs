@@ -3,7 +3,7 @@
 //! Behaviour: each topic by itself, one answer per name; names that stand twice come last, once. -1
 //! partitions or replicas are the broker's defaults (KIP-464). Version 5 and up report what holds for
 //! the new topic (KIP-525), version 7 its id (KIP-516). The answer leaves when the topics are served.
-//! Differences from Apache Kafka: topic configs include `ottla.durability`.
+//! Differences from Apache Kafka: topic configs include those that begin with `ottla.`.
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{

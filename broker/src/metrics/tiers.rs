@@ -3,6 +3,8 @@
 //! Owns: sizes and lags of each topic, told by the leaders of its partitions under the names of Kafka's
 //! beans. Never: asks the store.
 
+mod upload_lag;
+
 use std::collections::BTreeMap;
 
 use ottla_protocol::model::TopicName;
@@ -50,6 +52,7 @@ pub(super) fn encode(out: &mut Exposition, services: &Services) {
         }
     }
     encode_places(out, services, served);
+    upload_lag::encode(out, services);
     let help = "Requests to the object store that are under way or wait for their turn";
     out.gauge("ottla_remote_requests", help, served.reader.requests());
     let help = "Seconds for which transfers waited for a limit on bytes";

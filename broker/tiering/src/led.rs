@@ -3,8 +3,10 @@
 //! Owns: the seam between this work and [`Partition`], so that tests can have leaders that fall asleep.
 //! Never: adds a rule to what the partition says.
 
+use std::time::Duration;
+
 use futures_util::future::BoxFuture;
-use ottla_protocol::model::{Offset, TopicPartition, Uuid};
+use ottla_protocol::model::{Now, Offset, TopicPartition, Uuid};
 use ottla_replication::partition::{
     Partition, PartitionError, RemoteMark, RemoteMarkError, RemoteRange, RemoteSource,
 };
@@ -17,6 +19,8 @@ pub(crate) trait Led: Send + Sync {
     fn is_leader(&self) -> bool;
     /// The first offset on this disk.
     fn local_start(&self) -> Offset;
+    /// Rolls the active segment if it is as old as `age` or `segment.ms`; waits for a disk.
+    fn roll_for_upload(&self, age: Option<Duration>, now: Now) -> Result<(), PartitionError>;
     /// What may be copied; waits for a disk.
     fn source(&self) -> Result<RemoteSource, PartitionError>;
     /// What one copy is made of; waits for a disk.
@@ -42,6 +46,10 @@ impl Led for Partition {
 
     fn local_start(&self) -> Offset {
         self.watermarks().local_start
+    }
+
+    fn roll_for_upload(&self, age: Option<Duration>, now: Now) -> Result<(), PartitionError> {
+        Self::roll_for_upload(self, age, now)
     }
 
     fn source(&self) -> Result<RemoteSource, PartitionError> {

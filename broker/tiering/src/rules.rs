@@ -2,6 +2,8 @@
 //!
 //! Owns: which keys mean what here. Never: reads texts.
 
+use std::time::Duration;
+
 use ottla_config::TopicConfig;
 use ottla_remote::plan::CopyRules;
 use ottla_remote::retention::Limits;
@@ -13,6 +15,8 @@ pub(crate) struct Rules {
     pub(crate) is_tiered: bool,
     /// `None`: nothing more is copied.
     pub(crate) copy: Option<CopyRules>,
+    /// `ottla.remote.copy.max.lag.ms`, where it applies.
+    pub(crate) max_lag: Option<Duration>,
     /// Of both tiers together.
     pub(crate) limits: Limits,
 }
@@ -30,6 +34,18 @@ impl Rules {
         } else {
             Limits::default()
         };
-        Self { is_tiered: config.tier.is_some(), copy, limits }
+        let bounded = config.tier.filter(|tier| tier.upload_bound().is_some());
+        let max_lag = bounded.and_then(|tier| tier.copy_max_lag);
+        Self { is_tiered: config.tier.is_some(), copy, max_lag, limits }
+    }
+
+    /// The age at which the active segment is rolled: the last third of the time is left for the upload.
+    pub(crate) fn roll_age(&self) -> Option<Duration> {
+        self.max_lag.map(|max_lag| max_lag / 3 * 2)
+    }
+
+    /// How often the partition has to be looked at for that, whatever the broker's own interval is.
+    pub(crate) fn look_interval(&self) -> Option<Duration> {
+        self.max_lag.map(|max_lag| (max_lag / 10).max(Duration::from_millis(100)))
     }
 }

@@ -147,8 +147,7 @@ impl Tiering {
             let config = self.tools.config.get();
             let remote = &config.broker.remote;
             if now >= look_at {
-                self.find(&mut yard);
-                look_at = now.plus(remote.task_interval);
+                look_at = now.plus(self.find(&mut yard).min(remote.task_interval));
             }
             let pause = |failures| pause(&remote.retry, failures, self.tools.random.next_u64());
             let most = |turn| match turn {
@@ -186,12 +185,14 @@ impl Tiering {
         }
     }
 
-    /// Finds the partitions that have something to do with the store.
-    fn find(&self, yard: &mut Yard) {
-        let mut found = HashSet::new();
+    /// Finds the partitions that have something to do with the store. Returns how soon their upload bounds
+    /// need the next look.
+    fn find(&self, yard: &mut Yard) -> Duration {
+        let (mut found, mut interval) = (HashSet::new(), Duration::MAX);
         let topics = self.topics.all();
         for topic in &topics {
             let rules = Rules::of(&topic.config);
+            interval = interval.min(rules.look_interval().unwrap_or(Duration::MAX));
             for (_, partition) in topic.partitions() {
                 if partition.is_leader() && (rules.is_tiered || has_leftovers(partition)) {
                     let key = key_of(topic, partition);
@@ -202,6 +203,7 @@ impl Tiering {
         }
         // Who leads them now counts on.
         yard.retain(&found, |name| self.tools.counts.set_delete_lag(name, DeleteLag::default()));
+        interval
     }
 }
 

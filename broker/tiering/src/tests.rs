@@ -44,6 +44,7 @@ const HOUR: Duration = Duration::from_secs(60 * 60);
 /// Copies at once, and keeps records for an hour.
 const RULES: Rules = Rules {
     is_tiered: true,
+    max_lag: None,
     copy: Some(CopyRules { bytes_max: 1_000, lag: Some(Duration::ZERO), lag_bytes: None }),
     limits: Limits { age: Some(HOUR), bytes: None },
 };

@@ -95,6 +95,9 @@ impl Work {
         if !led.is_leader() {
             return Ok(Round::Idle);
         }
+        if turn == Turn::Look && rules.copy.is_some() {
+            roll(tools, led, rules).await?;
+        }
         let mut current = Current::look(tools, led).await?;
         if !rules.is_tiered && !current.is_marked() {
             return Ok(Round::Over);
@@ -241,4 +244,14 @@ impl Work {
         self.attempt = None;
         Ok(Round::Next(Turn::Look))
     }
+}
+
+/// Closes the active segment once its records are due in the object store.
+async fn roll(tools: &Tools, led: &Arc<dyn Led>, rules: &Rules) -> Result<(), Failure> {
+    let (rolled, age, now) = (Arc::clone(led), rules.roll_age(), tools.clock.now());
+    // On a full disk this fails, and uploading the closed segments is what makes room.
+    if let Err(error) = tools.on_disk(move || rolled.roll_for_upload(age, now)).await? {
+        tracing::debug!(partition = %led.name(), %error, "the active segment was not rolled for its upload");
+    }
+    Ok(())
 }

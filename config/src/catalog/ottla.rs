@@ -70,6 +70,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("ottla.remote.cache.dir", String).default("").used(
         "Folder for it; empty is one in the first log directory.",
     ),
+    broker("ottla.remote.copy.max.lag.ms", Long).default("900000").at_least(-1).cluster_wide().used(
+        "Longest time until a record of a tiered topic is in the object store; -1 is no limit. The \
+         leader rolls the active segment early enough to upload it in this time.",
+    ),
     broker("ottla.remote.store", String).default("").high().used(
         "Object store of the second tier: `s3://BUCKET/PREFIX?region=eu-central-1`, `gs://BUCKET`, \
          `az://CONTAINER?account=NAME` or `file:///DIR`. Keys come from the environment, as the clouds' \
@@ -84,4 +88,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .one_of(DURABILITY)
         .high()
         .used("When a write to this topic counts as stored: `fsync` or `page-cache`."),
+    topic("ottla.remote.copy.max.lag.ms", Long).default("900000").at_least(-1).used(
+        "Longest time until a record is in the object store, where `remote.storage.enable` is true; -1 \
+         is no limit. A delay set with `remote.copy.lag.ms` is added to it.",
+    ),
 ];

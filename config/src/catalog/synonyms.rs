@@ -49,6 +49,7 @@ const TOPIC_DEFAULTS_SAME_NAME: &[&str] = &[
     "max.decompressed.message.bytes",
     "min.insync.replicas",
     "ottla.durability",
+    "ottla.remote.copy.max.lag.ms",
     "unclean.leader.election.enable",
 ];
 

@@ -18,6 +18,7 @@ use crate::units::ByteSize;
 pub const ENABLE: &str = "remote.storage.enable";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 const COPY_DISABLE: &str = "remote.log.copy.disable";
+const COPY_MAX_LAG: &str = "ottla.remote.copy.max.lag.ms";
 
 /// `local.retention.*`: as `retention.*` has it.
 const AS_TOTAL: i64 = -2;
@@ -37,6 +38,8 @@ pub struct TierConfig {
     pub copy_lag: Option<Duration>,
     /// or once so many bytes follow it.
     pub copy_lag_bytes: Option<ByteSize>,
+    /// `ottla.remote.copy.max.lag.ms`
+    pub copy_max_lag: Option<Duration>,
 }
 
 impl TierConfig {
@@ -54,7 +57,21 @@ impl TierConfig {
             local_retention_bytes: bytes(if is_read_only { size.total } else { size.local() }),
             copy_lag: millis_limit(time.lag()),
             copy_lag_bytes: bytes(size.lag()),
+            copy_max_lag: typed.millis_limit(COPY_MAX_LAG)?,
         }))
+    }
+
+    /// The longest time until a record is in the object store, including a delay that the user asked for
+    /// with `remote.copy.lag.*`. `None` where nothing is uploaded, or uploads wait for a size alone.
+    #[must_use]
+    pub fn upload_bound(&self) -> Option<Duration> {
+        let max_lag = self.copy_max_lag.filter(|_| !self.is_read_only)?;
+        match (self.copy_lag, self.copy_lag_bytes) {
+            _ if self.copies_at_once() => Some(max_lag),
+            (Some(delay), _) => Some(max_lag.saturating_add(delay)),
+            (None, None) => Some(max_lag),
+            (None, Some(_)) => None,
+        }
     }
 
     /// Whether a segment is copied as soon as it is closed.

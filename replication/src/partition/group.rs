@@ -304,6 +304,8 @@ impl Partition {
             let wanted = log.retention_end(now, marks.high_watermark)?.max(needless);
             Ok::<_, LogError>((deleted, wanted))
         })??;
+        // A segment that was rolled for its upload has to be durable first.
+        self.flush_closed();
         if wanted > settled
             && let Some(group) = self.group()
         {

@@ -7,9 +7,10 @@
 //! back; a mark that was made to hold is there after any crash.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use ottla_protocol::model::{LeaderEpoch, Offset};
+use ottla_protocol::model::{LeaderEpoch, Now, Offset};
 use ottla_storage::leader_epoch::EpochEntry;
 use ottla_storage::{AbortedTxn, ClosedRange, LogError, LogSlice, Tier, TierFile};
 
@@ -130,6 +131,15 @@ pub struct RemoteSource {
     pub closed: Vec<ClosedRange>,
     /// Bytes of batches on this disk from there on, with those of the segment that is written to.
     pub bytes: u64,
+}
+
+/// How long committed records have been waiting for their upload.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct UploadLag {
+    /// Of the oldest one, in any segment; zero where the object store has them all.
+    pub age: Duration,
+    /// Its segment is closed, and an open transaction keeps it from being uploaded.
+    pub is_blocked_by_transaction: bool,
 }
 
 /// What one copy is made of.
@@ -258,8 +268,7 @@ impl Partition {
         let state = self.state.lock();
         self.check_readable(&state)?;
         let (marks, log) = (state.marks(), &state.log);
-        let copied = state.remote.as_ref().map_or(Offset::ZERO, |mark| mark.copied);
-        let from = copied.max(marks.local_start);
+        let from = state.upload_from();
         let look = || {
             // What a power cut can take is none of the store's: other records would get its offsets.
             let closed = log.closed_ranges(from, marks.last_stable.min(log.flushed()))?;
@@ -271,6 +280,44 @@ impl Partition {
             })
         };
         look().map_err(|error: LogError| self.failed(state, error.into()))
+    }
+
+    /// Rolls the active segment if it has records to upload and is as old as `age` or `segment.ms`.
+    ///
+    /// # Errors
+    /// As [`Self::remote_source`].
+    pub fn roll_for_upload(&self, age: Option<Duration>, now: Now) -> Result<(), PartitionError> {
+        let mut state = self.state.lock();
+        self.check_writable(&state)?;
+        let from = state.upload_from();
+        match state.log.roll_for_upload(from, age, now) {
+            Err(error) => return Err(self.failed(state, error.into())),
+            Ok(false) => return Ok(()),
+            Ok(true) => drop(state),
+        }
+        // Only durable records are uploaded, and with `page-cache` nothing else would sync these.
+        self.flush_closed();
+        Ok(())
+    }
+
+    /// How long the oldest committed record has been waiting for its upload, for whatever reason.
+    ///
+    /// # Errors
+    /// As [`Self::remote_source`].
+    pub fn upload_lag(&self, now: Now) -> Result<UploadLag, PartitionError> {
+        let state = self.state.lock();
+        self.check_readable(&state)?;
+        let (marks, from) = (state.marks(), state.upload_from());
+        if from >= marks.high_watermark {
+            return Ok(UploadLag::default());
+        }
+        let segment_end = state.log.segments().map(|(base, _)| base).find(|base| *base > from);
+        let is_blocked_by_transaction =
+            segment_end.is_some_and(|end| marks.last_stable < end.min(marks.high_watermark));
+        match state.log.age_at(from, now) {
+            Ok(age) => Ok(UploadLag { age: age.unwrap_or_default(), is_blocked_by_transaction }),
+            Err(error) => Err(self.failed(state, error.into())),
+        }
     }
 
     /// What a copy of the batches from `from` up to `to` is made of; a batch begins at each of them.
@@ -297,6 +344,12 @@ impl Partition {
 }
 
 impl State {
+    /// The first offset on this disk that the object store lacks.
+    fn upload_from(&self) -> Offset {
+        let copied = self.remote.as_ref().map_or(Offset::ZERO, |mark| mark.copied);
+        copied.max(self.log.log_start())
+    }
+
     fn hold_remote(&mut self, mark: Option<RemoteMark>) {
         self.log.set_tier(mark.as_ref().map(RemoteMark::tier));
         self.remote = mark;

@@ -292,6 +292,7 @@ impl PartitionLog {
             parts.push(IoSlice::new(&one.head));
             parts.push(IoSlice::new(&one.payload));
         }
+        self.active_mut().note_append(now.mono);
         self.write_parts(&headers, &parts)?;
         for one in placed {
             self.tail.push(&Appended {

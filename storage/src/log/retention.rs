@@ -236,7 +236,8 @@ impl PartitionLog {
 
     /// Lets go of the segments that lie below the log start, or that `retention.bytes` or
     /// `retention.ms` no longer keep, as long as they end at or below `bound`, the high watermark.
-    /// With a second tier `local.retention.*` stands in their place, and what is not there stays.
+    /// With a second tier `local.retention.*` stands in their place, and what is not there stays; an active
+    /// segment that is past it is rolled, so that it can be uploaded and then deleted.
     /// Their files are renamed, and removed by [`remove_deleted`](Self::remove_deleted) later:
     /// readers finish on them.
     ///
@@ -250,9 +251,9 @@ impl PartitionLog {
         bound: Offset,
     ) -> Result<Vec<DeletedSegment>, LogError> {
         self.writable()?;
-        let bound = self.disposable(bound);
+        let disposable = self.disposable(bound);
         let mut deleted = Vec::new();
-        while let Some(reason) = self.first_is_old(now, bound)? {
+        while let Some(reason) = self.first_is_old(now, disposable)? {
             if self.segments.len() == 1 {
                 self.roll(now)?;
             }
@@ -260,6 +261,10 @@ impl PartitionLog {
             let base = self.segments[0].base();
             self.delete_first(now)?;
             deleted.push(DeletedSegment { base, bytes, reason });
+        }
+        let waits_for_upload = self.segments.len() == 1 && self.settings.local_retention.is_some();
+        if waits_for_upload && self.first_is_old(now, self.log_end)?.is_some() {
+            self.roll(now)?;
         }
         self.check_step();
         Ok(deleted)

@@ -13,9 +13,10 @@
 //! a gap there, so that its readers begin at the log start.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_protocol::model::{Offset, Timestamp};
+use ottla_protocol::model::{Now, Offset, Timestamp};
 
 use super::{LogSlice, PartitionLog};
 use crate::error::LogError;
@@ -111,6 +112,40 @@ impl PartitionLog {
     /// Whether a log that begins anew at `start` has what is below in the other tier.
     pub(super) fn is_continued_at(&self, start: Offset) -> bool {
         self.tier.is_some_and(|tier| tier.start < start && start <= tier.copied)
+    }
+
+    /// An upper bound on how long the record at `offset` has been in this log: the age of its segment's first
+    /// record. `None` at the log's end.
+    ///
+    /// # Errors
+    ///
+    /// The files are damaged or unreadable.
+    pub fn age_at(&self, offset: Offset, now: Now) -> Result<Option<Duration>, LogError> {
+        let segment = &self.segments[self.segment_index(offset)];
+        (offset < self.log_end).then(|| segment.age(&self.folder, now)).transpose()
+    }
+
+    /// Rolls the active segment if it has records from `from` on and is as old as `age` or `segment.ms`.
+    /// Only closed segments are uploaded, and a quiet partition has no append that would close this one.
+    /// Returns whether it rolled.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::roll`].
+    pub fn roll_for_upload(
+        &mut self,
+        from: Offset,
+        age: Option<Duration>,
+        now: Now,
+    ) -> Result<bool, LogError> {
+        let limit = age.unwrap_or(Duration::MAX).min(self.settings.segment_age);
+        let waited = self.age_at(from.max(self.active().base()), now)?;
+        let is_due = waited.is_some_and(|waited| waited >= limit);
+        if is_due {
+            self.roll(now)?;
+            self.check_step();
+        }
+        Ok(is_due)
     }
 
     /// What is closed and ends at or below `bound`, from the batch with `from` on, oldest first.

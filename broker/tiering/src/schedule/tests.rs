@@ -27,6 +27,14 @@ impl Led for Nothing {
         Offset::ZERO
     }
 
+    fn roll_for_upload(
+        &self,
+        _: Option<std::time::Duration>,
+        _: ottla_protocol::model::Now,
+    ) -> Result<(), PartitionError> {
+        Ok(())
+    }
+
     fn source(&self) -> Result<RemoteSource, PartitionError> {
         Err(PartitionError::Deleted(self.0.clone()))
     }
@@ -49,6 +57,7 @@ impl Led for Nothing {
 
 const RULES: Rules = Rules {
     is_tiered: true,
+    max_lag: None,
     copy: None,
     limits: ottla_remote::retention::Limits { age: None, bytes: None },
 };

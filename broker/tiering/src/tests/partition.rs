@@ -257,6 +257,14 @@ impl Led for Leader {
         self.log.state.lock().local_start
     }
 
+    fn roll_for_upload(
+        &self,
+        _: Option<std::time::Duration>,
+        _: ottla_protocol::model::Now,
+    ) -> Result<(), PartitionError> {
+        Ok(())
+    }
+
     fn source(&self) -> Result<RemoteSource, PartitionError> {
         let state = self.log.state.lock();
         let mut last = self.last.lock();

@@ -111,3 +111,21 @@ fn a_tier_goes_only_with_its_objects() {
     check(&[(ENABLE, "false"), (DELETE_ON_DISABLE, "true")]).unwrap();
     check_disabling(&Values::new(), &Values::new()).unwrap();
 }
+
+#[test]
+fn the_upload_bound_is_fifteen_minutes_plus_a_delay_that_was_asked_for() {
+    const KEY: &str = "ottla.remote.copy.max.lag.ms";
+    let bound = |pairs: &[(&str, &str)]| tier(pairs).unwrap().upload_bound().map(|of| of.as_secs());
+    assert_eq!(bound(&[]), Some(900));
+    assert_eq!(bound(&[(KEY, "60000")]), Some(60));
+    assert_eq!(bound(&[(KEY, "-1")]), None);
+    assert_eq!(bound(&[("remote.copy.lag.ms", "100000")]), Some(1_000));
+    assert_eq!(bound(&[("remote.log.copy.disable", "true")]), None);
+    let by_size =
+        [("retention.ms", "-1"), ("remote.copy.lag.ms", "-1"), ("remote.copy.lag.bytes", "5")];
+    assert_eq!(bound(&by_size), None);
+
+    let of_broker = broker(&[(KEY, "5000")]).unwrap();
+    let inherited = TopicConfig::resolve(&values(&[TIERED]), &of_broker).unwrap();
+    assert_eq!(inherited.tier.unwrap().upload_bound(), Some(Duration::from_secs(5)));
+}

@@ -208,3 +208,39 @@ fn a_log_that_begins_anew_behind_the_other_tier_knows_its_epochs() {
     log.truncate_fully_and_start_at(Offset(100), now(600)).unwrap();
     assert!(log.epochs().entries().is_empty(), "what lies between is nowhere");
 }
+
+#[test]
+fn an_active_segment_past_local_retention_is_rolled_and_stays_until_it_is_uploaded() {
+    let mut fixture = Fixture::small_segments();
+    fixture.settings.local_retention =
+        Some(Retention { age: Some(Duration::from_secs(2)), bytes: None });
+    let mut log = fixture.create();
+    fill(&mut log, 3);
+    let end = log.log_end();
+    log.delete_old_segments(now(1_000), end).unwrap();
+    assert!(log.closed_ranges(Offset(0), end).unwrap().is_empty(), "it is still young");
+    assert!(log.delete_old_segments(now(9_000), end).unwrap().is_empty());
+    assert_eq!(log.closed_ranges(Offset(0), end).unwrap().len(), 1);
+    log.set_tier(tier(0, end.get()));
+    assert_eq!(log.delete_old_segments(now(9_000), end).unwrap().len(), 1);
+}
+
+#[test]
+fn a_quiet_log_is_rolled_for_its_upload_by_the_clock() {
+    let mut fixture = Fixture::small_segments();
+    fixture.settings.segment_age = Duration::from_secs(60);
+    let mut log = fixture.create();
+    let (start, age) = (Offset(0), Some(Duration::from_secs(10)));
+    assert!(!log.roll_for_upload(start, age, now(20_000)).unwrap(), "it is empty");
+    fill(&mut log, 3);
+    let end = log.log_end();
+    assert!(!log.roll_for_upload(start, age, now(9_000)).unwrap());
+    assert!(!log.roll_for_upload(end, age, now(20_000)).unwrap(), "the store has it all");
+    assert!(log.roll_for_upload(start, age, now(20_000)).unwrap());
+    assert_eq!(log.age_at(start, now(30_000)).unwrap(), Some(Duration::from_secs(28)));
+    assert_eq!(log.age_at(end, now(30_000)).unwrap(), None);
+
+    fill(&mut log, 3);
+    assert!(!log.roll_for_upload(start, None, now(50_000)).unwrap());
+    assert!(log.roll_for_upload(start, None, now(70_000)).unwrap(), "segment.ms");
+}

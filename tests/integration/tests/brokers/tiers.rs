@@ -6,6 +6,7 @@
 mod reading;
 mod sharing;
 mod switches;
+mod upload_bound;
 
 use std::path::Path;
 
@@ -207,6 +208,13 @@ fn a_share_group_gets_each_record_of_both_tiers_once() {
 
 /// A transaction of so many batches, which spans segments; gives its records' offsets.
 fn transaction(at: &str, batches: i32, is_committed: bool) -> Vec<i64> {
+    let (producer, offsets) = open_transaction(at, batches);
+    end_transaction(at, producer, is_committed);
+    offsets
+}
+
+/// Writes so many batches in a transaction; returns its producer id and epoch, and its records' offsets.
+fn open_transaction(at: &str, batches: i32) -> ((i64, i16), Vec<i64>) {
     let asked = json!({
         "TransactionalId": "x", "TransactionTimeoutMs": 60_000, "ProducerId": -1, "ProducerEpoch": -1,
     });
@@ -228,11 +236,14 @@ fn transaction(at: &str, batches: i32, is_committed: bool) -> Vec<i64> {
         let first = produce(at, &batch, Some("x"));
         offsets.extend(first..first + 10);
     }
+    ((id, epoch), offsets)
+}
+
+fn end_transaction(at: &str, (id, epoch): (i64, i16), is_committed: bool) {
     let end = json!({
         "TransactionalId": "x", "ProducerId": id, "ProducerEpoch": epoch, "Committed": is_committed,
     });
     assert_eq!(ask(at, END_TXN, 4, &end)["ErrorCode"], NONE);
-    offsets
 }
 
 #[tokio::test]

@@ -1,0 +1,59 @@
+//! How long records of tiered topics wait for their upload, and how long they may.
+//!
+//! Owns: those series, for the partitions led here. The lag counts every committed record that the object
+//! store lacks, also in the active segment and behind an open transaction. Never: asks the store.
+
+use std::time::Duration;
+
+use crate::metrics::exposition::{Exposition, Kind, Labels};
+use crate::services::Services;
+
+struct TopicLag {
+    labels: Labels,
+    oldest: Duration,
+    bound: Option<Duration>,
+    blocked_partitions: u64,
+}
+
+pub(super) fn encode(out: &mut Exposition, services: &Services) {
+    let topics = topics(services);
+    let help = "Age of the oldest record that is not in the object store yet";
+    let mut family = out.family("ottla_remote_copy_lag_seconds", Kind::Gauge, help);
+    for topic in &topics {
+        family.series(&topic.labels, topic.oldest.as_secs_f64());
+    }
+    let help = "Longest time until a record is to be in the object store";
+    let mut family = out.family("ottla_remote_copy_max_lag_seconds", Kind::Gauge, help);
+    for topic in &topics {
+        if let Some(bound) = topic.bound {
+            family.series(&topic.labels, bound.as_secs_f64());
+        }
+    }
+    let help = "Partitions whose next upload waits for an open transaction";
+    let mut family = out.family("ottla_remote_copy_blocked_partitions", Kind::Gauge, help);
+    for topic in &topics {
+        family.series(&topic.labels, topic.blocked_partitions);
+    }
+}
+
+fn topics(services: &Services) -> Vec<TopicLag> {
+    let now = services.second_tier.clock.now();
+    let mut topics = Vec::new();
+    for topic in services.topics.all() {
+        let Some(tier) = topic.config.tier.filter(|tier| !tier.is_read_only) else { continue };
+        let led = topic.partitions().filter(|(_, partition)| partition.is_leader());
+        let lags: Vec<_> =
+            led.filter_map(|(_, partition)| partition.upload_lag(now).ok()).collect();
+        let Some(oldest) = lags.iter().map(|lag| lag.age).max() else { continue };
+        topics.push(TopicLag {
+            labels: Labels::of(&[("topic", &topic.name)]),
+            oldest,
+            bound: tier.upload_bound(),
+            blocked_partitions: lags
+                .iter()
+                .map(|lag| u64::from(lag.is_blocked_by_transaction))
+                .sum(),
+        });
+    }
+    topics
+}
