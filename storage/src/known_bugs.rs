@@ -19,17 +19,23 @@ pub enum KnownBug {
     ShortAbortedList = 5,
     /// A disk lets go of records that the second tier does not have yet.
     EarlyEviction = 6,
+    /// A restore does not abort the transactions that are open where the uploaded records end.
+    RestoreLeavesOpen = 7,
+    /// A restored partition continues right after the uploaded records.
+    RestoreReusesOffsets = 8,
 }
 
 impl KnownBug {
     /// Every one of them, with its name on a command line.
-    pub const ALL: [(&'static str, Self); 6] = [
+    pub const ALL: [(&'static str, Self); 8] = [
         ("ack-before-fsync", Self::AckBeforeFsync),
         ("no-dedup", Self::NoDedup),
         ("truncate-on-bad-checksum", Self::TruncateOnBadChecksum),
         ("early-marker", Self::EarlyMarker),
         ("short-aborted-list", Self::ShortAbortedList),
         ("early-eviction", Self::EarlyEviction),
+        ("restore-leaves-open", Self::RestoreLeavesOpen),
+        ("restore-reuses-offsets", Self::RestoreReusesOffsets),
     ];
 
     /// Whether the bug is back in this process.

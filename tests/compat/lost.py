@@ -146,7 +146,9 @@ def compare(python, ottla, folder, settings, had):
             ends["old", partition] = len(back)
             if not back or back != records[:len(back)]:
                 wrong.append(f"partition {partition} has {len(back)} other records")
-        if (fast := cluster.offsets("fast")) != {key: min(at, ends[key]) for key, at in had["fast"].items()}:
+        # A group that had read all that came back goes on at the first new record, beyond the offsets that are skipped.
+        fast = cluster.offsets("fast")
+        if any(fast[key] != at if at < ends[key] else fast[key] < report["offset_gap"] + ends[key] for key, at in had["fast"].items()):
             wrong.append(f"fast goes on at {fast} of {ends}")
         [old] = [of for of in report["topics"] if of["topic"] == "old"]
         back, all_of_it = sum(ends.values()), sum(map(len, had["records"].values()))

@@ -11,6 +11,7 @@
 //! the second tier (`ottla-tiering`), whose lists are read here. Invariant: one cluster at a time goes on
 //! with what another one left.
 
+mod boundary;
 mod desk;
 mod found;
 mod heartbeat;

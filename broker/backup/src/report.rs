@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 /// The field's number: "ot". Kafka counts its own from 0.
 const TAG: i32 = 0x6f74;
+/// The largest [`Question::offset_gap`]: offsets stay exact in a JSON number through many restores.
+pub const OFFSET_GAP_MAX: u64 = 1_000_000_000_000;
 
 /// What is asked, again and again until it is done.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -30,6 +32,10 @@ pub struct Question {
     /// Use the newest backup from this time or before, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<i64>,
+    /// How many offsets each tiered partition skips beyond its last recorded end; the brokers decide where
+    /// none is given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offset_gap: Option<u64>,
     /// Only say what would come.
     #[serde(default)]
     pub dry_run: bool,
@@ -77,6 +83,12 @@ pub struct Report {
     pub groups: usize,
     /// Offsets that were beyond what is there.
     pub offsets_cut: usize,
+    /// The most offsets that a tiered partition skips beyond its last recorded end.
+    #[serde(default)]
+    pub offset_gap: i64,
+    /// The transactions that the restore aborts, by producer.
+    #[serde(default)]
+    pub aborted: Vec<ProducerReport>,
     pub users: usize,
     pub acls: usize,
     pub quotas: usize,
@@ -85,6 +97,25 @@ pub struct Report {
     pub refused: Vec<(String, String)>,
     /// What else a person should know.
     pub notes: Vec<String>,
+}
+
+/// A producer with transactions whose end is not in the object store.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ProducerReport {
+    pub producer_id: i64,
+    /// At most one for each partition.
+    pub transactions: Vec<AbortedTransaction>,
+    /// The other partitions that it has written to, as `topic-partition`. A transaction that is aborted
+    /// above may be committed there.
+    pub other_partitions: Vec<String>,
+}
+
+/// A transaction that the restore aborts in one partition.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct AbortedTransaction {
+    pub topic: String,
+    pub partition: i32,
+    pub first_offset: i64,
 }
 
 /// One topic.

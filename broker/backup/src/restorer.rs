@@ -25,13 +25,14 @@ use ottla_platform::host::Host;
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{MonoTime, NodeId, PartitionId, Timestamp, Uuid};
 
+use crate::boundary::{Boundary, Gap, OFFSET_GAP};
 use crate::desk::Desk;
 use crate::found::{self, Left};
 use crate::offsets::Commits;
 use crate::plan::{self, AllStored, Lost, Plan};
 use crate::probe::StoreTime;
 use crate::refusal::{Refusal, Stopped};
-use crate::report::{Answer, Progress, Question, Report};
+use crate::report::{Answer, OFFSET_GAP_MAX, Progress, Question, Report};
 use crate::speaker::SILENT_AFTER;
 use crate::stored::Partition;
 use crate::{kafka, marker, packed, places, succession};
@@ -175,7 +176,7 @@ impl Restorer {
             self.step("waits to see that the cluster is gone", 0);
             succession::take_place(&**store, (clock, time), line).await??;
         }
-        let stored = self.look(&mut lost, question.dry_run).await?;
+        let stored = self.look(&mut lost, question).await?;
         let now = clock.now().wall;
         let plan = self.made(move || plan::plan(lost, &stored, now)).await?;
         let report = self.carry_out(plan, line, question.dry_run).await?;
@@ -226,6 +227,9 @@ impl Restorer {
         self.step(format!("reads the backup of cluster {cluster}"), 0);
         let store = &*self.means.store;
         let mut lost = Lost::default();
+        // Only a single broker that shut down cleanly has recorded exactly where its partitions end.
+        let is_exact = left.alive.is_none() && left.nodes.len() == 1;
+        lost.gap = if is_exact { Gap::WhereRecordsAreLost } else { Gap::Of(OFFSET_GAP) };
         if let Some(backup) = self.newest(left, as_of, &mut lost.notes).await? {
             lost.cluster = Some(backup.image.cluster_id().to_owned());
             (lost.taken, lost.image) = (Some(backup.taken), backup.image);
@@ -250,13 +254,17 @@ impl Restorer {
             lost.known = known;
             if let Err(error) = added {
                 lost.notes.push(format!("{name} is left out: {error}"));
+                lost.gap = Gap::Of(OFFSET_GAP);
             }
         }
         Ok(lost)
     }
 
-    async fn look(&self, lost: &mut Lost, dry_run: bool) -> Result<AllStored, Stopped> {
-        let Means { store, random, .. } = &self.means;
+    async fn look(&self, lost: &mut Lost, question: &Question) -> Result<AllStored, Stopped> {
+        let Means { store, random, clock, .. } = &self.means;
+        if let Some(gap) = question.offset_gap {
+            lost.gap = Gap::Of(i64::try_from(gap.min(OFFSET_GAP_MAX)).unwrap_or(OFFSET_GAP));
+        }
         let topics = lost.image.topics().filter(|topic| plan::is_tiered(&lost.image, topic));
         let partitions: Vec<Partition> = topics
             .flat_map(|topic| {
@@ -268,22 +276,30 @@ impl Restorer {
             })
             .collect();
         self.step("looks what the store has of each partition", partitions.len());
+        let of_lost = &*lost;
         let looks = stream::iter(partitions).map(|partition| async move {
             let mut contents = partition.look(&**store, random).await?;
             let notes = std::mem::take(&mut contents.notes);
-            let stored = match dry_run {
-                true => contents.stored(),
-                false => partition.settle(&**store, random, contents).await?,
+            let known = of_lost.last_known(partition.id, partition.partition);
+            let tail = contents.tail(&**store, known.epoch).await?;
+            let boundary = Boundary::decide(tail, known, of_lost.gap);
+            let stored = if question.dry_run {
+                contents.stored()
+            } else {
+                let with = (&**random, clock.now().wall);
+                partition.write_markers(&**store, with, &boundary, &mut contents).await?;
+                partition.settle(&**store, random, contents).await?
             };
             self.desk.count();
-            Ok::<_, StoreError>((partition, stored, notes))
+            Ok::<_, StoreError>((partition, stored, boundary, notes))
         });
         let found: Vec<_> = looks.buffer_unordered(AT_ONCE).try_collect().await?;
         let mut all = AllStored::new();
-        for (partition, stored, notes) in found {
+        for (partition, stored, boundary, notes) in found {
             let of = |note| format!("{}-{}: {note}", partition.topic, partition.partition);
             lost.notes.extend(notes.into_iter().map(of));
             let key: (Uuid, PartitionId) = (partition.id, partition.partition);
+            lost.boundaries.insert(key, boundary);
             all.extend(stored.map(|stored| (key, stored)));
         }
         lost.notes.sort();

@@ -5,6 +5,8 @@
 //! them), or writes anything before it is asked to. Invariant: what is answered is there: the objects of the
 //! first and the last segment were seen.
 
+mod markers;
+
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -12,13 +14,13 @@ use ottla_coordinator::metadata::{Beginning, EpochBegan};
 use ottla_objects::{ObjectStore, StoreError, Trouble};
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{LeaderEpoch, Offset, PartitionId, Timestamp, Uuid};
-use ottla_remote::manifest::IndexSpans;
 use ottla_remote::names::{self, SegmentName};
 use ottla_remote::note::{Oldest, Totals};
 use ottla_remote::takeover::take_over;
-use ottla_remote::{DataKey, List, ListId, Manifest, Note, ObjectKind, Page, Segment};
+use ottla_remote::{List, ListId, Manifest, Note, ObjectKind, Page, Segment};
 use ottla_storage::leader_epoch::LeaderEpochCache;
 
+use crate::boundary::is_marker_segment;
 use crate::listing::list_all;
 use crate::plan::Stored;
 
@@ -231,9 +233,12 @@ impl Partition {
 
 impl Contents {
     /// Takes segments in that no list named, as far as they follow what is there.
-    fn take_in(&mut self, found: Vec<Segment>, random: &RandomSource) {
+    fn take_in(&mut self, mut found: Vec<Segment>, random: &RandomSource) {
         let end = self.list.end();
         let is_first = self.list.is_empty();
+        // A late upload of a replaced cluster must not fill the offsets that its restore skipped.
+        let restored = self.list.newest.iter().rfind(|of| is_marker_segment(of.id));
+        found.retain(|of| restored.is_none_or(|restored| of.last_epoch >= restored.last_epoch));
         let taken = take_over(found);
         for (from, to) in taken.gaps.iter().filter(|(from, _)| is_first || *from >= end) {
             self.notes.push(format!("the offsets {from} to {to} are in no segment"));
@@ -273,30 +278,13 @@ impl Contents {
             epochs: self.epochs.clone(),
             note: note.encode().to_vec().into(),
         };
-        let Totals { bytes, max_timestamp, .. } = self.totals;
-        Some(Stored { begins, bytes, newest: max_timestamp })
+        Some(Stored { begins, bytes: self.totals.bytes })
     }
 }
 
 /// The leader epochs of all records up to the end of a segment, as far as its indexes say.
 async fn epochs(store: &dyn ObjectStore, last: &Segment) -> Result<Vec<EpochBegan>, StoreError> {
-    let (span, key) = if last.transformed {
-        let name = last.name(ObjectKind::Manifest);
-        let manifest = Manifest::decode(&store.get_small(&name).await?);
-        let manifest = manifest.map_err(|error| unreadable(&name, &error))?;
-        let key = match manifest.encryption {
-            Some(of) => DataKey::new(&store.keys().unwrap_key(&of.data_key)?, of.aad),
-            None => None,
-        };
-        (manifest.indexes.leader_epoch, key)
-    } else {
-        (IndexSpans::of(&last.indexes).leader_epoch, None)
-    };
-    let (name, from) = (last.name(ObjectKind::Indexes), u64::from(span.position));
-    let mut bytes = store.get(&name, from..from + u64::from(span.size)).await?;
-    if let Some(key) = key {
-        bytes = key.open_index(bytes).map_err(|error| unreadable(&name, &error))?;
-    }
+    let bytes = markers::read_index(store, last, |spans| Some(spans.leader_epoch)).await?;
     let text = String::from_utf8_lossy(&bytes);
     // The segment itself knows its own first and last.
     let mut cache = LeaderEpochCache::parse(&text).unwrap_or_default();
@@ -330,11 +318,13 @@ pub(crate) async fn of_kafka(
         after = Some(last.name.clone());
         for found in &some {
             // What this cluster keeps there says nothing of a Kafka.
-            let is_ours = found.name.starts_with("ottla/");
+            let name = SegmentName::parse(&found.name);
+            let is_ours = found.name.starts_with("ottla/")
+                || name.as_ref().is_some_and(|name| is_marker_segment(name.id));
             if !is_ours && newest.as_ref().is_none_or(|(_, at)| found.written > *at) {
                 newest = Some((found.name.clone(), found.written));
             }
-            let Some(name) = SegmentName::parse(&found.name) else { continue };
+            let Some(name) = name else { continue };
             let partition = Partition {
                 topic: name.topic.clone(),
                 id: name.topic_id,

@@ -7,7 +7,9 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use clap::Args;
-use ottla_broker::backup::{Answer, Progress, Question, Report as Restored, TopicReport};
+use ottla_broker::backup::{
+    Answer, OFFSET_GAP_MAX, ProducerReport, Progress, Question, Report as Restored, TopicReport,
+};
 use ottla_client::Client;
 use ottla_protocol::error_code::ErrorCode;
 use serde_json::{Value, json};
@@ -42,6 +44,10 @@ pub(crate) struct RestoreArgs {
     /// Use the newest backup of topics, users and ACLs from this time or before, such as -2h
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = parse_as_of)]
     as_of: Option<i64>,
+    /// How many offsets each tiered partition skips, so that no new record gets the offset of a lost one
+    /// [default: 1000000000; 0 where nothing was lost in a clean shutdown, and for a bucket of Apache Kafka]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(..=OFFSET_GAP_MAX))]
+    offset_gap: Option<u64>,
     #[command(flatten)]
     danger: Danger,
 }
@@ -55,6 +61,7 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Result<Report,
     let (store, cluster) = (args.store.clone(), args.cluster.clone());
     let mut question =
         Question { store, cluster, as_of: args.as_of, dry_run: true, ..Question::new() };
+    question.offset_gap = args.offset_gap;
     let plan = ask(context, &client, &question).await?;
     // Brokers of an earlier release ignore the time.
     if args.as_of.is_some_and(|as_of| plan.taken.is_none_or(|taken| taken > as_of)) {
@@ -170,13 +177,51 @@ fn notes(restored: &Restored) -> Vec<String> {
         let cut = units::count(restored.offsets_cut, "offset");
         notes.push(format!("{cut} of groups cut to what is there"));
     }
+    if restored.offset_gap > 0 {
+        let gap = restored.offset_gap;
+        notes.push(format!(
+            "tiered partitions skip {gap} offsets, so that no new record gets the offset of a lost one"
+        ));
+    }
+    notes.extend(restored.aborted.iter().map(aborted_note));
     notes.extend(restored.notes.iter().cloned());
     notes
+}
+
+fn aborted_note(producer: &ProducerReport) -> String {
+    let ProducerReport { producer_id, transactions, other_partitions } = producer;
+    let places = transactions.iter();
+    let places: Vec<String> = places
+        .map(|of| format!("{}-{} from offset {}", of.topic, of.partition, of.first_offset))
+        .collect();
+    let mut note = format!(
+        "aborted, because the transaction's end was not uploaded: producer {producer_id} in {}",
+        places.join(", ")
+    );
+    if !other_partitions.is_empty() {
+        note.push_str("; it may be committed in ");
+        note.push_str(&other_partitions.join(", "));
+    }
+    note
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn aborted_transactions_are_named() {
+        let transaction = ottla_broker::backup::AbortedTransaction {
+            topic: "orders".to_owned(),
+            partition: 2,
+            first_offset: 80,
+        };
+        let (transactions, other_partitions) = (vec![transaction], vec!["bills-0".to_owned()]);
+        let aborted = vec![ProducerReport { producer_id: 7, transactions, other_partitions }];
+        let notes = notes(&Restored { aborted, ..Restored::default() }).join("\n");
+        let expected = "producer 7 in orders-2 from offset 80; it may be committed in bills-0";
+        assert!(notes.contains(expected), "{notes}");
+    }
 
     #[test]
     fn what_is_gone_is_said() {

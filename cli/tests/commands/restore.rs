@@ -175,6 +175,8 @@ fn a_lost_cluster_comes_back_and_its_groups_go_on() {
         "new\n",
         "cut to what is there"
     );
+    let last = cluster.records("orders").unwrap().pop().unwrap();
+    assert_eq!(last.offset, 1_000_000_000 + RECORDS as i64, "no lost record had this offset");
 
     assert!(ok(&at, "user list").contains("ann"));
     assert!(ok(&at, "acl list").contains("orders"));
