@@ -60,8 +60,8 @@ fn names_are_kafkas_and_ours() {
             .collect();
         assert_eq!(here, kafka, "{scope:?}");
     }
-    assert_eq!(keys(Scope::Broker).count(), 381 + 16 + group_defaults::KEYS.len());
-    assert_eq!(keys(Scope::Topic).count(), 38 + 1);
+    assert_eq!(keys(Scope::Broker).count(), 381 + 17 + group_defaults::KEYS.len());
+    assert_eq!(keys(Scope::Topic).count(), 38 + 2);
 }
 
 #[test]
