@@ -32,10 +32,11 @@ use turmoil::net::TcpStream;
 
 use crate::history::key_of;
 use crate::network::Said;
+use crate::payload;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const PRODUCE_VERSION: i16 = 9;
-const FETCH_VERSION: i16 = 12;
+pub(crate) const FETCH_VERSION: i16 = 12;
 /// ListOffsets' questions for the log's start and end.
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
@@ -87,7 +88,7 @@ pub struct Target<'a> {
     pub partition: i32,
 }
 
-fn text(text: &str) -> StrBytes {
+pub(crate) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
@@ -282,7 +283,7 @@ impl Connection {
             aborted.iter().map(|one| (one.first_offset, one.producer_id.0)).collect();
         // Brokers name them in the order of their ends.
         aborted.sort_unstable();
-        let (records, next) = records_of(&records, from, aborted.into())?;
+        let (records, next) = records_of(of, &records, from, aborted.into())?;
         let (high_watermark, log_start) = (answer.high_watermark, answer.log_start_offset);
         Ok(Fetched { error, records, next, high_watermark, log_start })
     }
@@ -427,12 +428,13 @@ pub enum Keys {
 /// # Errors
 /// Values that do not make a batch.
 pub fn batch_of(
+    to: Target<'_>,
     values: &[u64],
     keys: Keys,
     producer: Producer,
     sequence: i32,
 ) -> io::Result<Bytes> {
-    filled(builder(producer, sequence), values, keys)
+    filled(builder(producer, sequence), to, values, keys)
 }
 
 /// As [`batch_of`], as a part of the producer's transaction.
@@ -440,20 +442,26 @@ pub fn batch_of(
 /// # Errors
 /// Values that do not make a batch.
 pub fn transactional_batch_of(
+    to: Target<'_>,
     values: &[u64],
     producer: Producer,
     sequence: i32,
 ) -> io::Result<Bytes> {
-    filled(builder(producer, sequence).with_transactional(), values, Keys::Without)
+    filled(builder(producer, sequence).with_transactional(), to, values, Keys::Without)
 }
 
 fn builder(producer: Producer, sequence: i32) -> BatchBuilder {
     BatchBuilder::new(Compression::default()).with_producer(producer.id, producer.epoch, sequence)
 }
 
-fn filled(mut batch: BatchBuilder, values: &[u64], keys: Keys) -> io::Result<Bytes> {
+fn filled(
+    mut batch: BatchBuilder,
+    to: Target<'_>,
+    values: &[u64],
+    keys: Keys,
+) -> io::Result<Bytes> {
     for value in values {
-        let (bytes, key) = (value_bytes(*value), key_of(*value).to_be_bytes());
+        let (bytes, key) = (payload::encode(to, *value), key_of(*value).to_be_bytes());
         // Not of the host's clock: a batch that is sent again must be the same.
         let record = NewRecord::at(Timestamp(1_700_000_000_000));
         let key = (keys == Keys::With).then_some(&key[..]);
@@ -462,31 +470,13 @@ fn filled(mut batch: BatchBuilder, values: &[u64], keys: Keys) -> io::Result<Byt
     batch.build().map_err(broken)
 }
 
-/// A value with padding that follows from it, so that damage shows.
-fn value_bytes(value: u64) -> Vec<u8> {
-    let mut bytes = value.to_be_bytes().to_vec();
-    let padding = usize::try_from(value.wrapping_mul(0x9e37_79b9) % 300).unwrap_or_default();
-    let fill = u8::try_from(value % 251).unwrap_or_default();
-    bytes.resize(8 + padding, fill);
-    bytes
-}
-
-/// The most that a value takes in a log: a batch of its own.
-pub(crate) fn bytes_max_of(value: u64) -> u64 {
-    const BATCH: u64 = 61;
-    const RECORD: u64 = 16;
-    BATCH + RECORD + value_bytes(value).len() as u64
-}
-
-/// The value in a record; `None` when the bytes are not what was sent.
-pub(crate) fn value_of(bytes: &[u8]) -> Option<u64> {
-    let value = u64::from_be_bytes(*bytes.first_chunk()?);
-    (value_bytes(value) == bytes).then_some(value)
-}
+/// The most that a record takes in a log: the header of a batch of its own, its own fields, and its payload.
+pub(crate) const RECORD_BYTES_MAX: u64 = 61 + 16 + payload::BYTES as u64;
 
 /// Records from `from` on, and the offset behind the last. What comes before damage is taken, as clients do,
 /// and what belongs to one of the aborted transactions (first offset and producer) is left out.
 pub(crate) fn records_of(
+    of: Target<'_>,
     mut bytes: &[u8],
     from: i64,
     mut aborted: VecDeque<(i64, i64)>,
@@ -519,8 +509,8 @@ pub(crate) fn records_of(
         for record in &read {
             let record = record.map_err(broken)?;
             if record.offset.0 >= from {
-                let value = value_of(record.value.unwrap_or_default());
-                records.push((record.offset.0, value.unwrap_or(u64::MAX)));
+                let value = payload::decode(of, record.value.unwrap_or_default());
+                records.push((record.offset.0, value));
             }
         }
     }

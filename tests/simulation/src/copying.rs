@@ -194,7 +194,7 @@ impl CopierTask {
             Step::Write { partition, values, sequence } => {
                 let leader = self.to.leader(partition, &mut self.random).await;
                 let mut leader = self.connect(leader).await?;
-                let batch = transactional_batch_of(values, producer, sequence)?;
+                let batch = transactional_batch_of(written(partition), values, producer, sequence)?;
                 leader.write(of, written(partition), batch).await?;
             }
             Step::Offset(next) => {

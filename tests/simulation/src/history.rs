@@ -105,6 +105,25 @@ pub struct Said {
     pub ranges: Vec<(i64, i64)>,
 }
 
+/// Which of the two clusters of a restore.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Cluster {
+    Old,
+    New,
+}
+
+/// A transaction, or one batch outside of any, before or after a restore.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Written {
+    pub cluster: Cluster,
+    pub producer: i64,
+    /// As [`Event::t`].
+    pub began: u64,
+    /// Partition, the offset if one was acknowledged, and value.
+    pub records: Vec<(i32, Option<i64>, u64)>,
+}
+
 /// An operation. Unless something else is said, `ok` events carry what was seen.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
@@ -236,6 +255,28 @@ pub enum Op {
     /// In the end only the last value of each key has to be there (see [`key_of`]).
     Compacted {
         topic: String,
+    },
+    /// What a share consumer of several topics got of one partition.
+    ShareRead {
+        topic: String,
+        partition: i32,
+        records: Vec<(i64, u64)>,
+    },
+    /// `ok` is committed; `fail` was never asked to be.
+    Write(Written),
+    /// The old cluster is lost; it was to upload each record within this time.
+    Lost {
+        bound_millis: u64,
+    },
+    /// The report of a restore: partition, producer and first offset of the transactions that it aborted.
+    Restored {
+        aborted: Vec<(i32, i64, i64)>,
+    },
+    /// A whole partition of the restored cluster, with `read_uncommitted` and with `read_committed`.
+    ReadBack {
+        partition: i32,
+        all: Vec<(i64, u64)>,
+        committed: Vec<(i64, u64)>,
     },
     /// An answer that a correct broker never gives there.
     Unexpected {
@@ -373,7 +414,7 @@ pub fn fold(hash: u64, bytes: &[u8]) -> u64 {
 }
 
 /// Simulated time since the start.
-fn now() -> u64 {
+pub(crate) fn now() -> u64 {
     let elapsed = turmoil::sim_elapsed().unwrap_or_else(crate::world::elapsed);
     u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -27,6 +27,7 @@ use ottla_simulation::faults::Rhythm;
 use ottla_simulation::history::{self, History};
 use ottla_simulation::scenario::Plan;
 use ottla_simulation::scenario::brokers::{self, Layout};
+use ottla_simulation::scenario::restore::Loss;
 use ottla_simulation::workload::Repeats;
 use ottla_simulation::world;
 use ottla_storage::known_bugs::KnownBug;
@@ -41,7 +42,8 @@ usage: ottla-simulation run  <scenario> <seed> [options]
 scenarios: single, holes, rot; cluster, torn, decay, restarts, churn,
            elections, members, repeats, absences, gone, spares,
            copies, handovers, ends; queue, queues;
-           tier, tiers, losses, archives
+           tier, tiers, losses, archives, topics;
+           restore, restores, cut-off
 options: --millis N    how long faults go on, in simulated milliseconds
          --bug NAME    puts a known bug back
          --history F   writes the history as JSON lines
@@ -132,6 +134,10 @@ fn layout(scenario: &str) -> Option<Layout> {
         "tiers" => Layout { churn: Churn::Replicas, ..tiered(3) },
         "losses" => Layout { churn: Churn::ReplicasAndVoters, one_goes: true, ..tiered(4) },
         "archives" => Layout { transactions: true, ..tiered(3) },
+        "topics" => Layout { shares_topics: true, ..tiered(1) },
+        "restore" => Layout { loss: Some(Loss::Power), ..tiered(1) },
+        "restores" => Layout { loss: Some(Loss::Power), ..tiered(3) },
+        "cut-off" => Layout { loss: Some(Loss::CutOff), ..tiered(1) },
         _ => return None,
     };
     Some(layout)

@@ -86,6 +86,14 @@ impl Bucket {
         Some(lasts)
     }
 
+    /// One broker cannot reach the store, or can again.
+    pub fn cut_off(&self, node: i32, away: bool) {
+        let state = self.0.state.lock();
+        if let Some(client) = state.clients.get(&node) {
+            client.set_faults(Faults { away, ..state.faults.clone() });
+        }
+    }
+
     /// Nothing goes wrong any more.
     pub fn heal(&self) {
         self.0.state.lock().set(Faults::default());

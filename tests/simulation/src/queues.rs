@@ -43,9 +43,9 @@ const DEADLINE: Duration = Duration::from_secs(3);
 /// A beginning waits for share coordinators.
 const JOIN_DEADLINE: Duration = Duration::from_secs(6);
 /// Groups, in the list of what has settings.
-const GROUP_RESOURCE: i8 = 32;
+pub(crate) const GROUP_RESOURCE: i8 = 32;
 /// The version in which members may keep records for longer.
-const SHARE_VERSION: i16 = 2;
+pub(crate) const SHARE_VERSION: i16 = 2;
 /// Of a request that ends a session.
 const FINAL_EPOCH: i32 = -1;
 
@@ -57,7 +57,7 @@ fn refused(what: &str, code: ErrorCode) -> Error {
     Error::other(format!("{what}: {code:?}"))
 }
 
-fn checked(what: &str, code: i16) -> io::Result<()> {
+pub(crate) fn checked(what: &str, code: i16) -> io::Result<()> {
     match ErrorCode::from_code(code) {
         ErrorCode::None => Ok(()),
         code => Err(refused(what, code)),
@@ -344,7 +344,8 @@ impl WorkerTask {
             let ranges = of.acquired_records.iter();
             taken.extend(ranges.map(|of| (of.first_offset, of.last_offset, of.delivery_count)));
             let bytes = of.records.as_deref().unwrap_or_default();
-            records.extend(records_of(bytes, 0, VecDeque::new())?.0);
+            let read = Target { topic: &topic, partition };
+            records.extend(records_of(read, bytes, 0, VecDeque::new())?.0);
         }
         // Whole batches come, also with what is somebody else's.
         let is_its = |offset: i64| taken.iter().any(|of| (of.0..=of.1).contains(&offset));

@@ -4,6 +4,7 @@
 
 pub mod brokers;
 mod replicas;
+pub mod restore;
 mod tiers;
 
 use std::fmt;

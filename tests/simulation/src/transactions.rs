@@ -198,7 +198,7 @@ impl Connection {
         checked(self.call(3, &request, DEADLINE).await?.error_code)
     }
 
-    /// Writes a batch as part of the transaction, with acks=all.
+    /// Writes a batch as part of the transaction, with acks=all; returns its offset.
     ///
     /// # Errors
     /// What was answered, or the network's.
@@ -207,7 +207,7 @@ impl Connection {
         of: Identity<'_>,
         to: Target<'_>,
         batch: Bytes,
-    ) -> Result<(), Refused> {
+    ) -> Result<i64, Refused> {
         let data =
             PartitionProduceData::default().with_index(to.partition).with_records(Some(batch));
         let topic = TopicProduceData::default()
@@ -220,7 +220,8 @@ impl Connection {
             .with_topic_data(vec![topic]);
         let response = self.call(of.protocol.produce(), &request, DEADLINE).await?;
         let mut answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        checked(answers.next().ok_or(io::Error::from(ErrorKind::UnexpectedEof))?.error_code)
+        let answer = answers.next().ok_or(io::Error::from(ErrorKind::UnexpectedEof))?;
+        checked(answer.error_code).map(|()| answer.base_offset)
     }
 
     /// Commits an offset of a group as part of the transaction.

@@ -230,8 +230,8 @@ impl ProducerTask {
         batch: &Unacked,
     ) -> io::Result<()> {
         let keys = if self.desk.keeps == Keeps::Latest { Keys::With } else { Keys::Without };
-        let bytes = client::batch_of(&batch.values, keys, producer, batch.sequence)?;
         let to = Target { topic: &self.desk.topic, partition: self.partition };
+        let bytes = client::batch_of(to, &batch.values, keys, producer, batch.sequence)?;
         within(DEADLINE, connection.send_batch(to, bytes)).await
     }
 

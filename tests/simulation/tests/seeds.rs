@@ -91,6 +91,21 @@ fn two_tiers_are_one_log() {
     }
 }
 
+/// Fetch and ShareFetch, from the disk and from the object store.
+#[test]
+fn topics_that_are_read_at_once_are_not_mixed_up() {
+    let told = passes("topics", 1, 3);
+    assert!(!told.contains(" 0 given to workers"), "no share consumer got a record: {told}");
+}
+
+/// With transactions running at the loss, and with the old cluster coming back.
+#[test]
+fn a_restore_yields_a_prefix_of_what_was_committed() {
+    passes("restore", 1, 2);
+    passes("restores", 1, 1);
+    passes("cut-off", 1, 1);
+}
+
 /// A change of replicas or voters that needs the one who went would end service for good.
 #[test]
 fn three_go_on_where_the_fourth_never_comes_back() {
@@ -244,4 +259,10 @@ fn a_record_that_is_given_up_without_a_letter_is_found() {
 #[test]
 fn a_disk_that_lets_go_of_what_the_store_lacks_is_found() {
     is_found("tiers", "early-eviction");
+}
+
+#[test]
+fn a_restore_that_delivers_aborted_records_or_reuses_offsets_is_found() {
+    is_found_by("restore", "restore-leaves-open", &["  C26"]);
+    is_found_by("restore", "restore-reuses-offsets", &["  C29"]);
 }

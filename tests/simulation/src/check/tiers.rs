@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::{Counts, Findings, Tp};
-use crate::client::bytes_max_of;
-use crate::history::{Event, Op, Produce};
+use crate::client::RECORD_BYTES_MAX;
+use crate::history::{Event, Op};
 
 pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Counts) {
     // Nothing below has to be anywhere.
@@ -53,23 +53,10 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
 fn check_retention(events: &[Event], findings: &mut Findings) {
     /// What one leader has more than its readers see.
     const UNSEEN: u64 = 6_000;
-    const BYTES_MAX: u64 = 400;
-    let mut sizes: BTreeMap<Tp, BTreeMap<i64, u64>> = BTreeMap::new();
     let mut limits: BTreeMap<&str, u64> = BTreeMap::new();
     for event in events {
-        match &event.op {
-            Op::Keeps { topic, bytes } => {
-                limits.insert(topic, *bytes);
-            }
-            Op::Poll(poll) | Op::FinalRead(poll) if limits.contains_key(&*poll.topic) => {
-                let of = sizes.entry((poll.topic.clone(), poll.partition)).or_default();
-                of.extend(poll.records.iter().map(|(at, value)| (*at, bytes_max_of(*value))));
-            }
-            Op::Produce(Produce { topic, partition, values, offset: Some(base), .. }) => {
-                let of = sizes.entry((topic.clone(), *partition)).or_default();
-                of.extend((*base..).zip(values.iter().map(|value| bytes_max_of(*value))));
-            }
-            _ => {}
+        if let Op::Keeps { topic, bytes } = &event.op {
+            limits.insert(topic, *bytes);
         }
     }
     for event in events {
@@ -77,10 +64,7 @@ fn check_retention(events: &[Event], findings: &mut Findings) {
         let Some(limit) = limits.get(&*poll.topic).filter(|_| poll.log_start > 0) else { continue };
         let tp = (poll.topic.clone(), poll.partition);
         let there = poll.log_start..poll.high_watermark.max(poll.log_start);
-        let known = sizes.get(&tp);
-        // What nobody has read may be as long as any.
-        let size = |at| known.and_then(|of| of.get(&at)).copied().unwrap_or(BYTES_MAX);
-        let bytes: u64 = there.clone().map(size).sum();
+        let bytes = there.end.abs_diff(there.start) * RECORD_BYTES_MAX;
         if bytes + UNSEEN < *limit {
             findings.add(
                 "C24",

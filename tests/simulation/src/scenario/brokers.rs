@@ -13,6 +13,7 @@ use ottla_broker::{Broker, BrokerOptions, Storage};
 use ottla_config::loader::{self, Sources};
 use turmoil::{Builder, Sim};
 
+use super::restore::{self, Loss};
 use super::tiers::Lookout;
 use super::{Outcome, Plan, Tally, replicas};
 use crate::check::Violation;
@@ -23,6 +24,7 @@ use crate::disk::{HostDisk, Survival};
 use crate::faults::{Menu, Nemesis, Node, Rhythm};
 use crate::groups::MemberTask;
 use crate::history::{History, Kind, Op};
+use crate::multi_topic::{Api, MultiTopicReader};
 use crate::network::Turmoil;
 use crate::objects::Bucket;
 use crate::queues::{self, WorkerTask};
@@ -45,6 +47,8 @@ const PARTITIONS: i32 = 2;
 const CONTROLLER_PORT: u16 = 9093;
 /// After everything is done replicas must be equal this much later.
 const EQUAL_WITHIN: u64 = 6_000;
+/// `ottla.remote.copy.max.lag.ms` of a cluster that is going to be lost.
+pub(super) const UPLOAD_BOUND_MILLIS: u64 = 1_500;
 
 /// What runs.
 #[derive(Clone, Copy, Debug)]
@@ -71,6 +75,10 @@ pub struct Layout {
     pub tiered: bool,
     /// Producers hardly pause, and every leader spares a follower where it can.
     pub spares: bool,
+    /// A share consumer reads all topics at once.
+    pub shares_topics: bool,
+    /// The cluster is lost and restored, instead of all other faults.
+    pub loss: Option<Loss>,
 }
 
 impl Layout {
@@ -91,6 +99,8 @@ impl Layout {
             queue: false,
             tiered: false,
             spares: false,
+            shares_topics: false,
+            loss: None,
         }
     }
 
@@ -115,10 +125,12 @@ impl Layout {
 
 /// What a broker's host is made of; a restart gets the same.
 #[derive(Clone, Debug)]
-struct Machine {
-    id: i32,
+pub(super) struct Machine {
+    pub(super) id: i32,
+    /// The id of its cluster's first broker.
+    first: i32,
     layout: Layout,
-    disk: HostDisk,
+    pub(super) disk: HostDisk,
     skew: WallSkew,
     halted: Arc<AtomicBool>,
     history: History,
@@ -126,17 +138,43 @@ struct Machine {
     bucket: Option<Bucket>,
 }
 
+impl Machine {
+    pub(super) fn new(
+        (first, id): (i32, i32),
+        layout: Layout,
+        plan: &Plan,
+        bucket: Option<&Bucket>,
+        random: &mut Random,
+    ) -> Self {
+        Self {
+            id,
+            first,
+            layout,
+            disk: HostDisk::new(random, layout.survival),
+            skew: WallSkew::default(),
+            halted: Arc::default(),
+            history: plan.history.clone(),
+            seed: random.next(),
+            bucket: bucket.cloned(),
+        }
+    }
+}
+
 /// Runs one seed.
 #[must_use]
 pub fn run(plan: &Plan, layout: Layout) -> Outcome {
+    if let Some(loss) = layout.loss {
+        return restore::run(plan, layout, loss);
+    }
     let mut random = Random::new(plan.seed);
-    let mut sim = network(plan);
+    let mut sim = network(plan, Duration::from_millis(1));
     let mut nodes = Vec::new();
     let bucket = layout.tiered.then(|| Bucket::new(&mut random));
     for id in 1..=layout.brokers {
         let node = Node::new(id, &mut random, layout.survival);
         let machine = Machine {
             id,
+            first: 1,
             layout,
             disk: node.disk.clone(),
             skew: node.skew.clone(),
@@ -218,11 +256,11 @@ fn tiered(desk: &Desk) -> Vec<Desk> {
 }
 
 /// A network with the seed's latencies.
-fn network<'a>(plan: &Plan) -> Sim<'a> {
+pub(super) fn network<'a>(plan: &Plan, tick: Duration) -> Sim<'a> {
     let mut builder = Builder::new();
     builder
         .simulation_duration(Duration::from_secs(100_000))
-        .tick_duration(Duration::from_millis(1))
+        .tick_duration(tick)
         .min_message_latency(Duration::from_millis(1))
         .max_message_latency(Duration::from_millis(6))
         .tcp_capacity(65_536)
@@ -261,7 +299,7 @@ fn drive(
     vec![Violation { check: "liveness", what }]
 }
 
-fn step(sim: &mut Sim<'_>) -> Result<(), Violation> {
+pub(super) fn step(sim: &mut Sim<'_>) -> Result<(), Violation> {
     world::set_elapsed(sim.elapsed());
     match sim.step() {
         Ok(_) => Ok(()),
@@ -317,6 +355,12 @@ fn clients(
             anywhere: layout.brokers > 1,
             deletes,
         };
+        names.push(client(sim, name, done, reader.run()));
+    }
+    let apis = [(desks.len() > 1, Api::Fetch, "m0"), (layout.shares_topics, Api::ShareFetch, "m1")];
+    for (_, api, name) in apis.into_iter().filter(|(runs, ..)| *runs) {
+        let (desks, name) = (desks.to_vec(), name.to_owned());
+        let reader = MultiTopicReader { desks, name: name.clone(), api, random: random.split() };
         names.push(client(sim, name, done, reader.run()));
     }
     let Some(desk) = desks.first() else { return names };
@@ -465,7 +509,7 @@ fn client(
 }
 
 /// Makes the topic, whoever comes first.
-async fn set_up(desk: &Desk, copies: i16, random: &mut Random) {
+pub(super) async fn set_up(desk: &Desk, copies: i16, random: &mut Random) {
     let mut configs = vec![
         ("internal.segment.bytes", "6000".to_owned()),
         ("index.interval.bytes", "512".to_owned()),
@@ -505,7 +549,7 @@ async fn set_up(desk: &Desk, copies: i16, random: &mut Random) {
 }
 
 /// The broker, for as long as its host is up. A start that fails is tried again, as a supervisor does.
-async fn serve(machine: Machine) -> turmoil::Result {
+pub(super) async fn serve(machine: Machine) -> turmoil::Result {
     loop {
         let options = options(&machine)?;
         let started = match &machine.bucket {
@@ -557,7 +601,10 @@ fn options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error::Error
         settings.push("log.cleaner.dedupe.buffer.size=2097152".to_owned());
         settings.push("replica.lag.time.max.ms=1000".to_owned());
     }
-    if layout.queue {
+    if layout.loss.is_some() {
+        settings.push(format!("ottla.remote.copy.max.lag.ms={UPLOAD_BOUND_MILLIS}"));
+    }
+    if layout.queue || layout.shares_topics {
         settings.extend(of_queues(layout));
     }
     if layout.tiered {
@@ -571,7 +618,7 @@ fn options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error::Error
         settings.push(format!("listeners={listeners}"));
         settings.push("process.roles=broker,controller".to_owned());
         settings.push("controller.listener.names=CONTROLLER".to_owned());
-        settings.extend(quorum(layout, id));
+        settings.extend(quorum(machine));
     }
     let loaded = loader::load(&Sources { settings, ..Sources::default() })?;
     let elapsed = turmoil::sim_elapsed().unwrap_or_default();
@@ -627,8 +674,8 @@ fn of_tiers(machine: &Machine) -> Vec<String> {
 }
 
 /// Who is to vote on the metadata: for good, or at first.
-fn quorum(layout: Layout, id: i32) -> Vec<String> {
-    let voters = 1..=layout.voters();
+fn quorum(&Machine { id, first, layout, .. }: &Machine) -> Vec<String> {
+    let voters = first..first + layout.voters();
     if layout.churn == Churn::ReplicasAndVoters {
         let all: Vec<String> = voters.map(|id| format!("n{id}:{CONTROLLER_PORT}")).collect();
         let here = format!("PLAINTEXT://n{id}:{PORT},CONTROLLER://n{id}:{CONTROLLER_PORT}");

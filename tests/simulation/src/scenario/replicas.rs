@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use ottla_protocol::records::Batch;
 use ottla_storage::fs::{FileSystem as _, OpenMode};
 
-use crate::client::value_of;
+use crate::client::Target;
 use crate::disk::HostDisk;
 use crate::history::{Kind, Op, fold, key_of};
+use crate::payload;
 use crate::workload::{Desk, Keeps};
 
 /// One batch: where it begins and ends, and a digest of its bytes.
@@ -44,7 +45,7 @@ fn read(desk: &Desk, disk: &HostDisk, partition: i32, committed: i64) -> io::Res
             let (base, end) = (header.base_offset.0, header.next_offset().0);
             held.push(Held { base, end, digest });
             if desk.keeps == Keeps::Latest && base < committed {
-                latest(&batch, &mut last)?;
+                latest(Target { topic: &desk.topic, partition }, &batch, &mut last)?;
             }
             rest = rest.get(batch.bytes().len()..).unwrap_or_default();
         }
@@ -60,12 +61,12 @@ fn read(desk: &Desk, disk: &HostDisk, partition: i32, committed: i64) -> io::Res
 }
 
 /// Notes a batch's records as the last ones of their keys.
-fn latest(batch: &Batch<'_>, last: &mut BTreeMap<u64, Held>) -> io::Result<()> {
+fn latest(of: Target<'_>, batch: &Batch<'_>, last: &mut BTreeMap<u64, Held>) -> io::Result<()> {
     const BYTES_MAX: usize = 1 << 20;
     let records = batch.records(BYTES_MAX).map_err(io::Error::other)?;
     for record in &records {
         let record = record.map_err(io::Error::other)?;
-        let value = value_of(record.value.unwrap_or_default()).unwrap_or(u64::MAX);
+        let value = payload::decode(of, record.value.unwrap_or_default());
         let base = record.offset.0;
         last.insert(key_of(value), Held { base, end: base + 1, digest: Some(value) });
     }
