@@ -33,7 +33,7 @@ fn read(desk: &Desk, disk: &HostDisk, partition: i32, committed: i64) -> io::Res
     names.sort();
     let mut held = Vec::new();
     let mut last = BTreeMap::new();
-    for name in names {
+    for name in &names {
         let file = disk.open(&folder.join(name), OpenMode::Read)?;
         let len = usize::try_from(file.len()?).unwrap_or(usize::MAX);
         let bytes = file.read_bytes_at(0, len)?;
@@ -49,6 +49,11 @@ fn read(desk: &Desk, disk: &HostDisk, partition: i32, committed: i64) -> io::Res
             }
             rest = rest.get(batch.bytes().len()..).unwrap_or_default();
         }
+    }
+    if desk.tiered && held.is_empty() {
+        // All is uploaded and past local retention: the log ends where its empty segment begins.
+        let base = names.last().and_then(|name| name.strip_suffix(".log")?.parse().ok());
+        held.extend(base.map(|base| Held { base, end: base, digest: None }));
     }
     if desk.keeps == Keeps::Latest {
         let end = held.last().map_or(0, |last| last.end);
