@@ -256,6 +256,13 @@ pub enum Op {
     Compacted {
         topic: String,
     },
+    /// What a Fetch of several topics got of one partition. It is no `Poll`: those of a partition are taken
+    /// to follow each other, and this one may have been on its way meanwhile.
+    MultiFetch {
+        topic: String,
+        partition: i32,
+        records: Vec<(i64, u64)>,
+    },
     /// What a share consumer of several topics got of one partition.
     ShareRead {
         topic: String,

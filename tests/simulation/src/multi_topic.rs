@@ -21,7 +21,7 @@ use ottla_protocol::messages::ShareFetchRequest;
 use ottla_protocol::model::Uuid;
 
 use crate::client::{Connection, FETCH_VERSION, Target, records_of, text};
-use crate::history::{Kind, Op, Poll};
+use crate::history::{Kind, Op};
 use crate::queues::{GROUP_RESOURCE, SHARE_VERSION, checked};
 use crate::random::Random;
 use crate::transactions::KeyKind;
@@ -109,9 +109,8 @@ impl MultiTopicReader {
                 let (of, bytes) =
                     (Target { topic: &topic, partition }, answer.records.unwrap_or_default());
                 let (records, _) = records_of(of, &bytes, from, VecDeque::new())?;
-                let poll =
-                    Poll { topic, partition, node, from, records, high_watermark, log_start };
-                self.desks[0].history.record(&self.name, Kind::Ok, Op::Poll(poll));
+                let op = Op::MultiFetch { topic, partition, records };
+                self.desks[0].history.record(&self.name, Kind::Ok, op);
             }
         }
         Ok(())

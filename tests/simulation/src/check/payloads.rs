@@ -16,7 +16,8 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
                 let Poll { topic, partition, records, .. } = poll;
                 (topic, partition, records)
             }
-            Op::Take(Taken { topic, partition, records, .. }) => (topic, partition, records),
+            Op::Take(Taken { topic, partition, records, .. })
+            | Op::MultiFetch { topic, partition, records } => (topic, partition, records),
             Op::ShareRead { topic, partition, records } => {
                 counts.taken += records.len();
                 (topic, partition, records)
