@@ -164,7 +164,7 @@ const cases = {
       await restartBroker()
       await send(p, topic, values(topic, 500, 'w'))
       await until(() => c.got.length >= 1000, () => c.got.length)
-      same(texts(c.got), [...values(500), ...values(500, 'w')], 'values')
+      same(texts(c.got), [...values(topic, 500), ...values(topic, 500, 'w')], 'values')
       await c.stop()
     })
   },
