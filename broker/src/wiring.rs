@@ -21,6 +21,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ottla_config::security::HTTP;
 use ottla_config::{BrokerConfig, ByteSize, ConfigError, ConfigLayers, ignored};
 use ottla_coordinator::metadata::MetadataImage;
@@ -189,7 +190,7 @@ impl Broker {
         options: BrokerOptions,
         faults: Option<Arc<Faults>>,
     ) -> Result<Self, StartError> {
-        Self::start_with(options, faults, None).await
+        Self::start_boxed(options, faults, None).await
     }
 
     /// The same over an object store of the caller's, where the settings ask for one.
@@ -200,7 +201,18 @@ impl Broker {
         options: BrokerOptions,
         store: Arc<dyn ObjectStore>,
     ) -> Result<Self, StartError> {
-        Self::start_with(options, None, Some(store)).await
+        Self::start_boxed(options, None, Some(store)).await
+    }
+
+    /// An `async fn` is compiled in every crate that awaits it, together with every task that it spawns: here
+    /// that is the console, tiered storage and the coordinators. Behind a box they are compiled once.
+    #[inline(never)]
+    fn start_boxed(
+        options: BrokerOptions,
+        faults: Option<Arc<Faults>>,
+        store: Option<Arc<dyn ObjectStore>>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::start_with(options, faults, store))
     }
 
     async fn start_with(
@@ -462,7 +474,13 @@ impl Broker {
     }
 
     /// Stops accepting, answers what was accepted, flushes, and marks the logs as cleanly closed.
-    pub async fn shutdown(mut self) {
+    #[inline(never)]
+    pub fn shutdown(self) -> BoxFuture<'static, ()> {
+        // Boxed for the same reason as the start.
+        Box::pin(self.drain_and_close())
+    }
+
+    async fn drain_and_close(mut self) {
         if let Some(backup) = &self.services.backup {
             backup.hand_over().await;
         }

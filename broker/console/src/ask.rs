@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request, StrBytes};
 use ottla_platform::clock::Clock;
 use ottla_platform::lane::Lane;
@@ -102,18 +102,28 @@ impl User {
         let mut body = BytesMut::new();
         let encoded = request.encode(&mut body, version);
         encoded.map_err(|error| Problem::invalid(format!("{name}: {error}")))?;
-        let (body, lane, sieve) = (body.freeze(), self.lane.clone(), self.sieve.clone());
-        let question = Question { node, api_key: Q::KEY, api_version: version, body, lane, sieve };
-        let patience = if self.lane.is_some() { PATIENCE_IN_LANE } else { PATIENCE };
-        let deadline = self.clock.now().mono.plus(patience);
-        let answer = tokio::select! {
-            biased;
-            answer = self.caller.call(question) => answer,
-            () = self.clock.sleep_until(deadline) => Err("it took too long".to_owned()),
-        };
+        let answer = self.exchange(node, (Q::KEY, version), body.freeze()).await;
         let opened = answer.and_then(|frame| frame::opened(frame, version));
         let (_, answer) = opened.map_err(|reason| Problem::silent(format!("{name}: {reason}")))?;
         Ok(answer)
+    }
+
+    /// The part of a request that does not depend on its type, so that it is compiled once.
+    async fn exchange(
+        &self,
+        node: Option<NodeId>,
+        (api_key, api_version): (i16, i16),
+        body: Bytes,
+    ) -> Result<Bytes, String> {
+        let (lane, sieve) = (self.lane.clone(), self.sieve.clone());
+        let question = Question { node, api_key, api_version, body, lane, sieve };
+        let patience = if self.lane.is_some() { PATIENCE_IN_LANE } else { PATIENCE };
+        let deadline = self.clock.now().mono.plus(patience);
+        tokio::select! {
+            biased;
+            answer = self.caller.call(question) => answer,
+            () = self.clock.sleep_until(deadline) => Err("it took too long".to_owned()),
+        }
     }
 }
 

@@ -128,6 +128,9 @@ pub struct MetadataService {
     group: OnceLock<Arc<Group>>,
 }
 
+/// A command without its type, so that the task that commits it is compiled once for all commands.
+type Decide = Box<dyn FnOnce(&MetadataService) -> Vec<MetadataRecord> + Send>;
+
 impl MetadataService {
     /// Opens the log and reads what is committed.
     ///
@@ -298,7 +301,23 @@ impl MetadataService {
         C: Command + Send + 'static,
         C::Reply: Send + 'static,
     {
-        let carried_out = tokio::spawn(Arc::clone(self).carry_out(command, deadline));
+        let (sender, reply) = tokio::sync::oneshot::channel();
+        let decide = move |service: &Self| {
+            let decision = service.decide(&service.image(), command);
+            // The caller may have gone away.
+            let _unread = sender.send(decision.reply);
+            decision.records
+        };
+        self.run_until(Box::new(decide), deadline).await?;
+        reply.await.map_err(|_| ErrorCode::UnknownServerError)
+    }
+
+    async fn run_until(
+        self: &Arc<Self>,
+        decide: Decide,
+        deadline: MonoTime,
+    ) -> Result<(), ErrorCode> {
+        let carried_out = tokio::spawn(Arc::clone(self).carry_out(decide, deadline));
         tokio::select! {
             biased;
             done = carried_out => done.unwrap_or(Err(ErrorCode::UnknownServerError)),
@@ -306,11 +325,11 @@ impl MetadataService {
         }
     }
 
-    async fn carry_out<C: Command>(
+    async fn carry_out(
         self: Arc<Self>,
-        command: C,
+        decide: Decide,
         deadline: MonoTime,
-    ) -> Result<C::Reply, ErrorCode> {
+    ) -> Result<(), ErrorCode> {
         let _turn = self.turn.lock().await;
         // Who asked was told that it is not done: a controller that was cut off does not do it later.
         if self.parts.clock.now().mono >= deadline {
@@ -326,12 +345,12 @@ impl MetadataService {
                 return Err(ErrorCode::KafkaStorageError);
             }
         }
-        let decision = self.decide(&self.image(), command);
-        if decision.records.is_empty() {
-            return Ok(decision.reply);
+        let records = decide(&self);
+        if records.is_empty() {
+            return Ok(());
         }
-        match self.commit_until(&decision.records, deadline).await {
-            Ok(()) => Ok(decision.reply),
+        match self.commit_until(&records, deadline).await {
+            Ok(()) => Ok(()),
             Err(MetadataError::NoMajority) => Err(ErrorCode::RequestTimedOut),
             Err(MetadataError::NotController) => Err(ErrorCode::NotController),
             Err(error) => {

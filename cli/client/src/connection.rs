@@ -117,13 +117,16 @@ impl Connection {
 
     /// The highest version of `R` that both sides know.
     pub fn version_of<R: Request>(&self) -> Result<i16, ClientError> {
-        let ours = Versions { min: R::VERSIONS.min, max: our_maximum::<R>() };
+        self.common_version(R::KEY, Versions { min: R::VERSIONS.min, max: our_maximum::<R>() })
+    }
+
+    fn common_version(&self, key: i16, ours: Versions) -> Result<i16, ClientError> {
         let unsupported = |offered: String| ClientError::Unsupported {
             address: self.address.clone(),
-            api: api_name(R::KEY),
+            api: api_name(key),
             offered,
         };
-        let theirs = self.versions.get(&R::KEY).ok_or_else(|| unsupported(String::new()))?;
+        let theirs = self.versions.get(&key).ok_or_else(|| unsupported(String::new()))?;
         let version = ours.max.min(theirs.max);
         if version < ours.min.max(theirs.min) {
             return Err(unsupported(format!(
@@ -141,31 +144,41 @@ impl Connection {
         request: &R,
         patience: Duration,
     ) -> Result<R::Response, ClientError> {
-        self.be_quiet().await;
         let frame = self.frame(version, request)?;
-        self.broken = true;
-        let mut answer = match timeout(patience, self.exchange(&frame)).await {
-            Ok(answer) => answer.map_err(|error| self.lost::<R>(error))?,
-            Err(_) => {
-                return Err(ClientError::TimedOut { what: self.what::<R>(), after: patience });
-            }
-        };
-        let malformed = |cause: String| ClientError::Malformed {
-            address: self.address.clone(),
-            api: api_name(R::KEY),
-            cause,
-        };
-        let header = ResponseHeader::decode(&mut answer, R::Response::header_version(version))
-            .map_err(|error| malformed(error.to_string()))?;
-        if header.correlation_id != self.next_correlation {
-            return Err(malformed("it belongs to another request".to_owned()));
-        }
-        let response = R::Response::decode(&mut answer, version)
-            .map_err(|error| malformed(error.to_string()))?;
+        let header_version = R::Response::header_version(version);
+        let mut body = self.round_trip((R::KEY, header_version), frame, patience).await?;
+        let response = R::Response::decode(&mut body, version)
+            .map_err(|error| self.malformed(R::KEY, &error))?;
         (self.broken, self.served) = (false, true);
         let throttle = R::throttle(&response);
         self.quiet_until = (!throttle.is_zero()).then(|| Instant::now() + throttle);
         Ok(response)
+    }
+
+    /// Sends a frame and returns the body of its response. Not generic, so that it is compiled once.
+    async fn round_trip(
+        &mut self,
+        (key, header_version): (i16, i16),
+        frame: Bytes,
+        patience: Duration,
+    ) -> Result<Bytes, ClientError> {
+        self.be_quiet().await;
+        self.broken = true;
+        let mut answer = match timeout(patience, self.exchange(&frame)).await {
+            Ok(answer) => answer.map_err(|error| self.lost(key, error))?,
+            Err(_) => return Err(ClientError::TimedOut { what: self.what(key), after: patience }),
+        };
+        let header = ResponseHeader::decode(&mut answer, header_version)
+            .map_err(|error| self.malformed(key, &error))?;
+        if header.correlation_id != self.next_correlation {
+            return Err(self.malformed(key, &"it belongs to another request"));
+        }
+        Ok(answer)
+    }
+
+    fn malformed(&self, key: i16, cause: &dyn std::fmt::Display) -> ClientError {
+        let (address, api) = (self.address.clone(), api_name(key));
+        ClientError::Malformed { address, api, cause: cause.to_string() }
     }
 
     /// Waits as long as the last answer asked for: the broker would not read sooner, and the time would
@@ -185,7 +198,7 @@ impl Connection {
             self.stream.write_all(&frame).await?;
             self.stream.flush().await
         };
-        sent.await.map_err(|error| self.lost::<R>(error))?;
+        sent.await.map_err(|error| self.lost(R::KEY, error))?;
         self.broken = false;
         Ok(())
     }
@@ -265,10 +278,10 @@ impl Connection {
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
         let frame = self.frame(version, &request)?;
         let mut answer = match timeout(patience, self.exchange(&frame)).await {
-            Ok(answer) => answer.map_err(|error| self.lost::<ApiVersionsRequest>(error))?,
+            Ok(answer) => answer.map_err(|error| self.lost(ApiVersionsRequest::KEY, error))?,
             Err(_) => {
                 return Err(ClientError::TimedOut {
-                    what: self.what::<ApiVersionsRequest>(),
+                    what: self.what(ApiVersionsRequest::KEY),
                     after: patience,
                 });
             }
@@ -287,15 +300,15 @@ impl Connection {
         ClientError::NotKafka { address, cause, cure: None }
     }
 
-    fn what<R: Request>(&self) -> String {
-        format!("{} of {}", api_name(R::KEY), self.address)
+    fn what(&self, key: i16) -> String {
+        format!("{} of {}", api_name(key), self.address)
     }
 
-    fn lost<R: Request>(&self, error: std::io::Error) -> ClientError {
-        let (address, api) = (self.address.clone(), api_name(R::KEY));
+    fn lost(&self, key: i16, error: std::io::Error) -> ClientError {
+        let (address, api) = (self.address.clone(), api_name(key));
         let (cause, cure) = explain(self.entry.as_ref(), &error);
         if cure.is_some() || error.kind() != std::io::ErrorKind::InvalidData {
-            let cure = cure.or_else(|| self.usual_cure(R::KEY));
+            let cure = cure.or_else(|| self.usual_cure(key));
             return ClientError::Closed { address, api, cause, cure };
         }
         let begun = error.to_string();
