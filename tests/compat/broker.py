@@ -2,7 +2,7 @@
 
 Owns starting, restarting, killing and stopping; never touches a process it did not start.
 """
-import importlib.util, json, os, re, shutil, signal, socket, struct, subprocess, sys, threading, time
+import importlib.util, json, os, re, shutil, signal, socket, struct, subprocess, sys, time
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -90,33 +90,20 @@ class Broker:
 
 
 def need(*packages):
-    """Installs Debian packages given as (package, program) where the program is missing."""
-    install([p for p, program in packages if not shutil.which(program)])
+    """Exits, naming the Debian packages given as (package, program) whose program is missing."""
+    require([p for p, program in packages if not shutil.which(program)])
 
 
-INSTALLING = threading.Lock()  # apt has one, too, and does not wait for it
-
-
-def install(missing):
-    if not missing:
-        return
-    with INSTALLING:
-        apt(missing)
-
-
-def apt(missing):
-    if os.geteuid() != 0 or not shutil.which("apt-get"):
-        sys.exit(f"missing programs; install the packages {' '.join(missing)} and try again")
-    quiet = {"stdout": subprocess.DEVNULL, "check": True}
-    subprocess.run(["apt-get", "update", "-qq"], **quiet)
-    subprocess.run(["apt-get", "install", "-y", "-qq", "--no-install-recommends", *missing], **quiet)
+def require(missing):
+    if missing:
+        sys.exit(f"missing programs; install them with: sudo apt-get install {' '.join(missing)}")
 
 
 def python_with(home, *packages):
     """A Python environment with packages of PyPI, made once; the folder of its programs."""
     if not (home / ".complete").exists():
         # Debian's python3 comes without what makes environments.
-        install([] if importlib.util.find_spec("ensurepip") else ["python3-venv"])
+        require([] if importlib.util.find_spec("ensurepip") else ["python3-venv"])
         subprocess.run([sys.executable, "-m", "venv", "--clear", home], check=True)
         subprocess.run([home / "bin/pip", "install", "-q", "--disable-pip-version-check", *packages], check=True, stdout=sys.stderr)
         (home / ".complete").touch()

@@ -24,6 +24,19 @@ fn passes(scenario: &str, first: u64, seeds: u64) -> String {
     text(&output)
 }
 
+/// What `cargo xtask test` runs. The tests outside this module continue with the next seeds.
+mod short {
+    #[test]
+    fn one_broker() {
+        super::passes("single", 1, 4);
+    }
+
+    #[test]
+    fn three_brokers() {
+        super::passes("cluster", 1, 3);
+    }
+}
+
 #[test]
 fn one_seed_gives_one_trace() {
     let runs =
@@ -38,7 +51,7 @@ fn one_seed_gives_one_trace() {
 
 #[test]
 fn one_broker_keeps_its_promises() {
-    passes("single", 1, 20);
+    passes("single", 5, 16);
 }
 
 #[test]
@@ -53,7 +66,7 @@ fn three_brokers_forget_nothing_over_quick_restarts() {
 
 #[test]
 fn three_brokers_forget_nothing() {
-    passes("cluster", 1, 20);
+    passes("cluster", 4, 17);
 }
 
 #[test]

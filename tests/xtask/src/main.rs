@@ -7,7 +7,6 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Result, bail};
 
-mod full_test;
 mod imports;
 mod layering;
 mod licences;
@@ -18,14 +17,14 @@ mod reference;
 mod shapes;
 mod source;
 mod steps;
+mod suite;
 mod tables;
 mod tidy;
-mod verify;
 mod workspace;
 
 const USAGE: &str = "cargo xtask TASK, where TASK is one of
-  test              everything that CI does; installs what it needs
-  verify            format, clippy and all checks below; never writes
+  test              the tests to run before a commit; --all adds the slow ones, --list names the steps
+  verify            only the steps that run no test: format, lints, generated files
   tidy              sizes, headers, names, banned calls, the API table
   layering          which crate may use which, and which file within a crate
   licences          licences, versions and origins of dependencies (deny.toml)
@@ -54,24 +53,25 @@ fn run(args: &[String]) -> Result<()> {
     let check_only = args.iter().any(|arg| arg == "--check");
     let mut steps = steps::Steps::default();
     match task.as_str() {
-        "test" => return full_test::run(&root),
-        "verify" => return verify::run(&root),
-        "compat" => return full_test::compat(&root, args),
-        "differential" => return full_test::differential(&root, args),
+        "test" => {
+            let mut parts = args.splitn(2, |arg| arg == "--");
+            let words: Vec<&str> = parts.next().into_iter().flatten().map(String::as_str).collect();
+            return suite::run(&root, &words, parts.next().unwrap_or_default());
+        }
+        "verify" => return suite::run(&root, &suite::STATIC_CHECKS, &[]),
+        "compat" if args.is_empty() => return suite::run(&root, &["clients", "cli-on-kafka"], &[]),
+        "compat" => return suite::run(&root, &["clients"], args),
+        "differential" | "readme" | "tidy" | "layering" | "licences" => {
+            return suite::run(&root, &[task], args);
+        }
         "package" => {
             return steps::run(Command::new("packages/build").args(args).current_dir(&root));
         }
-        "readme" => steps.check(task, || full_test::readme(&root)),
         "shapes" => return shapes::run(args),
         "tables" if !check_only => return tables::write(&root),
         "tables" => steps.check(task, || tables::check(&root)),
         "config-reference" if !check_only => return reference::write(&root),
         "config-reference" => steps.check(task, || reference::check(&root)),
-        "tidy" => steps.check(task, || tidy::check(&root)),
-        "layering" => steps.check(task, || layering::check(&root)),
-        "licences" => steps.check(task, || {
-            Ok(licences::check(&metadata::Metadata::load(&root)?, &licences::Rules::load(&root)?))
-        }),
         _ => bail!("there is no task {task}\n{USAGE}"),
     }
     steps.finish()

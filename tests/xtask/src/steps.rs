@@ -4,14 +4,15 @@
 //! Never: stops at the first failure of a check: all of them are told at once.
 
 use std::fs::File;
+use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 
 /// Of what was wrong with a step, the end is told once more after the last one.
-const REASON_CHARS: usize = 1_000;
+const REASON_CHARS: usize = 2_000;
 
 /// Steps that were run so far.
 #[derive(Debug, Default)]
@@ -30,12 +31,9 @@ impl Steps {
         self.tell(name, start, &problems);
     }
 
-    /// Runs a command whose output the reader sees.
-    pub(crate) fn command(&mut self, name: &str, command: &mut Command) {
-        let start = Instant::now();
-        say(&format!("--- {name}: {}", shown(command)));
-        let problems = run(command).err().map(|error| format!("{error:#}"));
-        self.tell(name, start, &Vec::from_iter(problems));
+    /// Runs a step that succeeds or fails as a whole.
+    pub(crate) fn run(&mut self, name: &str, step: impl FnOnce() -> Result<()>) {
+        self.check(name, || step().map(|()| Vec::new()));
     }
 
     fn tell(&mut self, name: &str, start: Instant, problems: &[String]) {
@@ -160,6 +158,46 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
+/// Runs a command to its end, showing its output and keeping a copy in `log`.
+///
+/// # Errors
+/// As [`run`], with the lines that tell of failures: CI keeps only the end of its own log.
+pub(crate) fn run_recorded(mut command: Command, log: &Path) -> Result<()> {
+    let shown = shown(&command);
+    say(&format!("--- {shown}"));
+    std::fs::create_dir_all(log.parent().unwrap_or(log))?;
+    let file = File::create(log)?;
+    forget_who_we_are(&mut command);
+    let child = command.stdout(file.try_clone()?).stderr(file).spawn();
+    let mut child = child.with_context(|| format!("{shown} does not start"))?;
+    // The file is followed, because a pipe would stay open in a process that a failed test leaves behind.
+    let mut output = File::open(log)?;
+    let status = loop {
+        let ended = child.try_wait()?;
+        let mut bytes = Vec::new();
+        output.read_to_end(&mut bytes)?;
+        std::io::stderr().write_all(&bytes)?;
+        match ended {
+            Some(status) => break status,
+            None => std::thread::sleep(Duration::from_millis(100)),
+        }
+    };
+    if !status.success() {
+        let failures = failures(&String::from_utf8_lossy(&std::fs::read(log)?));
+        bail!("{shown} ended with {status}; its output is in {}\n{failures}", log.display());
+    }
+    Ok(())
+}
+
+/// Each line that reports a failure with the one after it, and the last lines.
+fn failures(output: &str) -> String {
+    let lines: Vec<&str> = output.lines().collect();
+    let reports = |line: &&str| line.starts_with("FAIL") || line.contains(" panicked at ");
+    let is_kept =
+        |at: &usize| at + 6 >= lines.len() || lines[at.saturating_sub(1)..=*at].iter().any(reports);
+    (0..lines.len()).filter(is_kept).map(|at| format!("{:.300}\n", lines[at])).collect()
+}
+
 /// Cargo tells this task which package it is. Crates whose build asks for that (ring) would be built anew by a
 /// cargo under it, and everything above them.
 fn forget_who_we_are(command: &mut Command) {
@@ -212,9 +250,19 @@ mod tests {
     }
 
     #[test]
+    fn a_failure_early_in_a_long_output_is_repeated() {
+        let log = std::env::temp_dir().join(format!("ottla-xtask-{}.log", std::process::id()));
+        let mut command = Command::new("sh");
+        command.args(["-c", "echo FAIL a case; seq 9; exit 1"]);
+        let error = run_recorded(command, &log).unwrap_err().to_string();
+        assert!(error.ends_with("\nFAIL a case\n1\n4\n5\n6\n7\n8\n9\n"), "{error}");
+        std::fs::remove_file(log).unwrap();
+    }
+
+    #[test]
     fn a_command_that_fails_fails_its_step() {
         let mut steps = Steps::default();
-        steps.command("none", &mut Command::new("/nonexistent/program"));
+        steps.run("none", || run(&mut Command::new("/nonexistent/program")));
         assert!(steps.finish().is_err());
         assert_eq!(shown(Command::new("/usr/bin/cargo").arg("fmt")), "cargo fmt");
     }

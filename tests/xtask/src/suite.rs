@@ -1,0 +1,173 @@
+//! `cargo xtask test`: selects steps from the catalog and runs them.
+//!
+//! Owns: the command line, the order, and the builds that steps share. Never: installs anything outside the
+//! checkout and the user's caches; a missing tool is reported before the first step.
+
+mod catalog;
+mod tools;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result, bail};
+
+use self::catalog::{Action, Broker, STEPS, Step, Suite};
+use crate::steps::{self, Beside, Steps, Turn, cargo, say};
+
+/// The steps of `cargo xtask verify`.
+pub(crate) const STATIC_CHECKS: [&str; 8] =
+    ["format", "tidy", "layering", "licences", "generated", "lint", "clippy", "rustdoc"];
+
+const RELEASE_BUILD: &[&str] = &["build", "--locked", "--release"];
+/// With the whole workspace and its examples, dependencies get the features that they have in the tests.
+/// Otherwise cargo would build most of them again.
+const DEBUG_BUILD: &[&str] =
+    &["build", "--quiet", "--locked", "--workspace", "--bin", "ottla", "--examples"];
+/// Free ports only, so that nothing else on the machine is in the way.
+const START: &str = "dev --data {dir} --port {port} --set ottla.http.listener=127.0.0.1:0";
+/// With one of these options a script is told which broker to use.
+const OTHER_BROKER: [&str; 5] = ["--kafka", "--bootstrap", "--start-cmd", "--self", "--b"];
+
+/// Runs the steps that `words` select; `extra` is passed on to their programs.
+pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
+    if words == ["--list"] || words == ["--help"] {
+        say(&list());
+        return Ok(());
+    }
+    let selected = select(words)?;
+    tools::check(selected.iter().flat_map(|step| step.tools))?;
+    // Tests wait a lot, so work that depends on no clock runs beside them at a lower priority.
+    let logs = target_folder(root)?.join("steps");
+    let (background, foreground): (Vec<&Step>, Vec<&Step>) = selected
+        .iter()
+        .partition(|step| selected.len() > 1 && matches!(step.action, Action::Simulation { .. }));
+    let mut release = (selected.len() > 1 && selected.iter().any(|step| step.needs_release()))
+        .then(|| Beside::start(&cargo(root, RELEASE_BUILD), Turn::First, logs.join("release")))
+        .transpose()?;
+    let mut running = Vec::new();
+    for step in background {
+        let command = command(root, &step.action, extra)?;
+        running.push((step.name, Beside::start(&command, Turn::Last, logs.join(step.name))?));
+    }
+    let mut outcome = Steps::default();
+    for step in foreground {
+        if let Some(build) = release.take_if(|_| step.needs_release()) {
+            outcome.run("release build", || build.join());
+        }
+        match &step.action {
+            Action::Check(check) => outcome.check(step.name, || check(root)),
+            action => outcome.run(step.name, || {
+                let log = logs.join(step.name);
+                steps::run_recorded(command(root, action, extra)?, &log)
+            }),
+        }
+    }
+    for (name, process) in running {
+        outcome.run(name, || process.join());
+    }
+    say(&format!("--- {}", outcome.summary()));
+    outcome.finish()
+}
+
+/// The selected steps, in the catalog's order.
+fn select(words: &[&str]) -> Result<Vec<&'static Step>> {
+    let selects = |word: &str, step: &Step| match word {
+        "--all" => true,
+        "--slow" => step.suite == Suite::Slow,
+        name => step.name == name,
+    };
+    if let Some(word) = words.iter().find(|word| !STEPS.iter().any(|step| selects(word, step))) {
+        bail!("there is no step {word}\n{}", list());
+    }
+    let is_selected = |step: &&Step| match words {
+        [] => step.suite == Suite::Quick,
+        words => words.iter().any(|word| selects(word, step)),
+    };
+    Ok(STEPS.iter().filter(is_selected).collect())
+}
+
+fn list() -> String {
+    let of = |suite| -> String {
+        let steps = STEPS.iter().filter(|step| step.suite == suite);
+        steps.map(|step| format!("\n  {:18}{}", step.name, step.about)).collect()
+    };
+    format!(
+        "cargo xtask test [--all | --slow | STEP…] [-- ARGUMENTS FOR THE STEP]\n\nBy default:{}\n\n\
+         Added by --all, or alone with --slow:{}",
+        of(Suite::Quick),
+        of(Suite::Slow)
+    )
+}
+
+/// The command of a step, after building the broker that it tests.
+fn command(root: &Path, action: &Action, extra: &[String]) -> Result<Command> {
+    let mut command = match action {
+        Action::Check(_) => bail!("this step has no command"),
+        Action::Cargo(arguments) => cargo(root, arguments),
+        Action::Simulation { short } => cargo(root, &catalog::simulation(*short)),
+        Action::Script(words, broker) => {
+            let mut command = Command::new("python3");
+            // Unbuffered, because its output goes to a file.
+            command.arg("-u").args(words.split(' ')).current_dir(root);
+            let is_told = extra.iter().any(|word| OTHER_BROKER.contains(&word.as_str()));
+            match broker {
+                Broker::Debug => command.arg(debug_broker(root)?),
+                Broker::Release => command.arg(build(root, RELEASE_BUILD, "release")?),
+                Broker::StartCommand if !is_told => command
+                    .args(["--start-cmd", &format!("{} {START}", debug_broker(root)?.display())]),
+                Broker::StartCommand | Broker::None => &mut command,
+            };
+            command
+        }
+    };
+    command.args(extra);
+    Ok(command)
+}
+
+fn debug_broker(root: &Path) -> Result<PathBuf> {
+    build(root, DEBUG_BUILD, "debug")
+}
+
+fn build(root: &Path, arguments: &[&str], profile: &str) -> Result<PathBuf> {
+    steps::run(&mut cargo(root, arguments))?;
+    Ok(target_folder(root)?.join(profile).join("ottla"))
+}
+
+/// Where cargo builds.
+fn target_folder(root: &Path) -> Result<PathBuf> {
+    match std::env::var_os("CARGO_TARGET_DIR") {
+        Some(folder) => std::path::absolute(folder).context("CARGO_TARGET_DIR"),
+        None => Ok(root.join("target")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(words: &[&str]) -> Vec<&'static str> {
+        select(words).unwrap().iter().map(|step| step.name).collect()
+    }
+
+    #[test]
+    fn the_two_commands_of_ci_run_every_step_once() {
+        assert_eq!([names(&[]), names(&["--slow"])].concat(), names(&["--all"]));
+        for step in STEPS {
+            assert_eq!(names(&[step.name]), [step.name]);
+        }
+        assert_eq!(names(&STATIC_CHECKS), STATIC_CHECKS);
+    }
+
+    #[test]
+    fn a_misspelt_step_is_refused() {
+        let error = select(&["format", "clipy"]).err().unwrap().to_string();
+        assert!(error.starts_with("there is no step clipy\n"), "{error}");
+    }
+
+    #[test]
+    fn the_default_steps_need_neither_root_nor_a_release_build() {
+        for step in select(&[]).unwrap() {
+            assert!(!step.needs_release() && !step.tools.contains(&tools::ROOT), "{}", step.name);
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! Every test step: its name, what it needs and what it runs.
+//!
+//! Owns: the only list of steps. Never: decides what a script checks.
+
+use std::path::Path;
+
+use anyhow::Result;
+
+use super::tools::{
+    CHROMIUM, CLIPPY, CURL, CXX, IP, JDK, KCAT, MAVEN, NPM, OPENSSL, PYTHON, ROOT, RUSTFMT, Tool,
+    VALGRIND,
+};
+use crate::metadata::Metadata;
+use crate::steps::{self, cargo};
+use crate::{layering, licences, readme, reference, shapes, tables, tidy};
+
+pub(super) struct Step {
+    pub(super) name: &'static str,
+    pub(super) about: &'static str,
+    pub(super) suite: Suite,
+    pub(super) tools: &'static [Tool],
+    pub(super) action: Action,
+}
+
+impl Step {
+    pub(super) const fn needs_release(&self) -> bool {
+        matches!(self.action, Action::Script(_, Broker::Release))
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Suite {
+    /// What a contributor runs before a commit.
+    Quick,
+    Slow,
+}
+
+pub(super) enum Action {
+    /// Returns the problems that it finds.
+    Check(fn(&Path) -> Result<Vec<String>>),
+    Cargo(&'static [&'static str]),
+    /// A Python script with its arguments.
+    Script(&'static str, Broker),
+    Simulation {
+        short: bool,
+    },
+}
+
+/// What a script gets as its last argument.
+pub(super) enum Broker {
+    None,
+    /// The path of the build with assertions.
+    Debug,
+    /// `--start-cmd` for that build.
+    StartCommand,
+    /// The path of the build that users get.
+    Release,
+}
+
+/// In the order in which they run: cheap checks first, the release build's last.
+pub(super) const STEPS: &[Step] = &[
+    Step {
+        name: "format",
+        about: "rustfmt",
+        suite: Suite::Quick,
+        tools: &[RUSTFMT],
+        action: Action::Cargo(&["fmt", "--all", "--check"]),
+    },
+    Step {
+        name: "tidy",
+        about: "sizes, headers, names, banned calls, the API table",
+        suite: Suite::Quick,
+        tools: &[],
+        action: Action::Check(tidy::check),
+    },
+    Step {
+        name: "layering",
+        about: "which crate and file may use which",
+        suite: Suite::Quick,
+        tools: &[],
+        action: Action::Check(layering::check),
+    },
+    Step {
+        name: "licences",
+        about: "licences, versions and origins of dependencies",
+        suite: Suite::Quick,
+        tools: &[],
+        action: Action::Check(licences),
+    },
+    Step {
+        name: "generated",
+        about: "generated files and tables are up to date",
+        suite: Suite::Quick,
+        tools: &[],
+        action: Action::Check(generated),
+    },
+    Step {
+        name: "lint",
+        about: "linters and type checkers of the other languages",
+        suite: Suite::Quick,
+        tools: &[PYTHON, NPM],
+        action: Action::Script("tests/lint/run", Broker::None),
+    },
+    Step {
+        name: "clippy",
+        about: "clippy, on tests too",
+        suite: Suite::Quick,
+        tools: &[CLIPPY],
+        action: Action::Cargo(&[
+            "clippy",
+            "--locked",
+            "--workspace",
+            "--all-targets",
+            "--quiet",
+            "--",
+            "-Dwarnings",
+        ]),
+    },
+    Step {
+        name: "rust",
+        about: "unit and integration tests; takes a filter",
+        suite: Suite::Quick,
+        tools: &[],
+        action: Action::Cargo(&["test", "--locked", "--workspace", "--no-fail-fast"]),
+    },
+    Step {
+        name: "few-clients",
+        about: "librdkafka, KafkaJS and kafka-python",
+        suite: Suite::Quick,
+        tools: &[PYTHON, NPM],
+        action: Action::Script(
+            "tests/compat/run --client confluent-kafka --client confluent-kafka-shares \
+             --client kafkajs-2 --client kafka-python-3",
+            Broker::StartCommand,
+        ),
+    },
+    Step {
+        name: "short-simulation",
+        about: "seeds of one broker and of three, with faults",
+        suite: Suite::Quick,
+        tools: &[],
+        action: Action::Simulation { short: true },
+    },
+    Step {
+        name: "rustdoc",
+        about: "links in doc comments",
+        suite: Suite::Slow,
+        tools: &[],
+        action: Action::Check(rustdoc),
+    },
+    Step {
+        name: "readme",
+        about: "the commands that the README and the manual show",
+        suite: Suite::Slow,
+        tools: &[CURL, KCAT],
+        action: Action::Check(|root| readme::check(root, &super::debug_broker(root)?)),
+    },
+    Step {
+        name: "clients",
+        about: "every scripted client",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, CXX],
+        action: Action::Script("tests/compat/run", Broker::StartCommand),
+    },
+    Step {
+        name: "cli-on-kafka",
+        about: "the command line's snapshots, on Apache Kafka",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/compat/snapshots", Broker::None),
+    },
+    Step {
+        name: "corpus",
+        about: "a text corpus through several clients, a restart and a kill",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN, KCAT],
+        action: Action::Script("tests/compat/corpus", Broker::StartCommand),
+    },
+    Step {
+        name: "crash",
+        about: "kill -9 under load",
+        suite: Suite::Slow,
+        tools: &[PYTHON],
+        action: Action::Script("tests/compat/crash --rounds 8", Broker::StartCommand),
+    },
+    Step {
+        name: "differential",
+        about: "the same requests to Apache Kafka, compared field by field",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/differential/run", Broker::StartCommand),
+    },
+    Step {
+        name: "racks",
+        about: "consumers that read from the replica in their rack",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN, KCAT],
+        action: Action::Script("tests/compat/racks", Broker::Debug),
+    },
+    Step {
+        name: "streams",
+        about: "Kafka Streams with the streams protocol",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN, KCAT],
+        action: Action::Script("tests/compat/streams", Broker::Debug),
+    },
+    Step {
+        name: "logins",
+        about: "OAuth and delegation tokens",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN, KCAT, OPENSSL],
+        action: Action::Script("tests/compat/logins", Broker::Debug),
+    },
+    Step {
+        name: "secured",
+        about: "clients over TLS, with every mechanism and key store",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, OPENSSL],
+        action: Action::Script("tests/compat/secured", Broker::Debug),
+    },
+    Step {
+        name: "object-stores",
+        about: "tiered storage and a restore, on an S3 server",
+        suite: Suite::Slow,
+        tools: &[PYTHON, KCAT],
+        action: Action::Script("tests/compat/objects", Broker::Debug),
+    },
+    Step {
+        name: "plugin",
+        about: "a bucket shared with Kafka and Aiven's plugin",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN, KCAT, OPENSSL],
+        action: Action::Script("tests/compat/plugin", Broker::Debug),
+    },
+    Step {
+        name: "console",
+        about: "the web console in a browser",
+        suite: Suite::Slow,
+        tools: &[PYTHON, NPM, CHROMIUM],
+        action: Action::Script("tests/console/run", Broker::Debug),
+    },
+    Step {
+        name: "packages",
+        about: "the packages, installed and used outside the checkout",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, IP],
+        action: Action::Script("tests/packages/run", Broker::Release),
+    },
+    Step {
+        name: "image",
+        about: "the image under test modules, compose files and Kubernetes",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN, NPM, IP, CURL, ROOT],
+        action: Action::Script("tests/image/run", Broker::Release),
+    },
+    Step {
+        name: "budgets",
+        about: "the binary's size and an idle broker's memory",
+        suite: Suite::Slow,
+        tools: &[PYTHON],
+        action: Action::Script("tests/budgets/run --sizes --check --binary", Broker::Release),
+    },
+    Step {
+        name: "instructions",
+        about: "the instructions that requests cost",
+        suite: Suite::Slow,
+        tools: &[PYTHON, VALGRIND],
+        action: Action::Script("tests/budgets/instructions --check --binary", Broker::Release),
+    },
+    Step {
+        name: "simulation",
+        about: "all other seeds, and planted bugs that must be found; takes a filter",
+        suite: Suite::Slow,
+        tools: &[],
+        action: Action::Simulation { short: false },
+    },
+];
+
+/// Cargo's arguments for the simulation's tests in the module `short`, or for all others. It is a workspace of
+/// its own, because the features that plant bugs must never reach a build of the product.
+pub(super) fn simulation(short: bool) -> Vec<&'static str> {
+    let all = ["test", "--release", "--locked", "--manifest-path", "tests/simulation/Cargo.toml"];
+    let part: &[&str] = if short {
+        &["--test", "seeds", "short::"]
+    } else {
+        &["--no-fail-fast", "--", "--skip", "short::"]
+    };
+    [&all, part].concat()
+}
+
+fn licences(root: &Path) -> Result<Vec<String>> {
+    Ok(licences::check(&Metadata::load(root)?, &licences::Rules::load(root)?))
+}
+
+fn generated(root: &Path) -> Result<Vec<String>> {
+    let mut problems = [reference::check(root)?, tables::check(root)?].concat();
+    problems.extend(shapes::run(&["--check".to_owned()]).err().map(|error| format!("{error:#}")));
+    Ok(problems)
+}
+
+/// With the examples, dependencies have the features that they have for clippy, and are not checked again.
+fn rustdoc(root: &Path) -> Result<Vec<String>> {
+    let mut command = cargo(root, &["doc", "--locked", "--workspace", "--no-deps", "--quiet"]);
+    command
+        .args(["--keep-going", "--lib", "--bins", "--examples"])
+        .env("RUSTDOCFLAGS", "-Dwarnings");
+    steps::run(&mut command).map(|()| Vec::new())
+}

@@ -1,0 +1,84 @@
+//! The programs that test steps need, and how to install them.
+//!
+//! Owns: finding out what is missing. Never: installs it.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+/// Something that a step needs from the machine.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Tool {
+    name: &'static str,
+    /// A shell command that succeeds where the tool is there.
+    probe: &'static str,
+    install: &'static str,
+}
+
+/// A program on the `PATH`, and its Debian package.
+macro_rules! debian {
+    ($program:literal, $package:literal) => {
+        Tool {
+            name: $program,
+            probe: concat!("command -v ", $program),
+            install: concat!("sudo apt-get install ", $package),
+        }
+    };
+}
+
+pub(super) const RUSTFMT: Tool =
+    Tool { name: "rustfmt", probe: "cargo fmt --version", install: "rustup component add rustfmt" };
+pub(super) const CLIPPY: Tool = Tool {
+    name: "clippy",
+    probe: "cargo clippy --version",
+    install: "rustup component add clippy",
+};
+pub(super) const PYTHON: Tool = Tool {
+    name: "python3 with venv",
+    probe: "python3 -c 'import ensurepip'",
+    install: "sudo apt-get install python3-venv",
+};
+pub(super) const ROOT: Tool = Tool {
+    name: "root, for namespaces and mounts",
+    probe: "test \"$(id -u)\" = 0",
+    install: "run as root, or name the other steps",
+};
+pub(super) const NPM: Tool = debian!("npm", "nodejs npm");
+pub(super) const JDK: Tool = debian!("javac", "default-jdk-headless");
+pub(super) const MAVEN: Tool = debian!("mvn", "maven");
+pub(super) const KCAT: Tool = debian!("kcat", "kcat");
+pub(super) const CURL: Tool = debian!("curl", "curl");
+pub(super) const OPENSSL: Tool = debian!("openssl", "openssl");
+pub(super) const CXX: Tool = debian!("g++", "g++ make");
+pub(super) const CHROMIUM: Tool = debian!("chromium", "chromium fonts-dejavu-core");
+pub(super) const IP: Tool = debian!("ip", "iproute2");
+pub(super) const VALGRIND: Tool = debian!("valgrind", "valgrind");
+
+/// # Errors
+/// Names every missing tool, with the command that installs it.
+pub(super) fn check<'a>(tools: impl Iterator<Item = &'a Tool>) -> Result<()> {
+    let is_missing = |tool: &&Tool| {
+        let probed = Command::new("sh").args(["-c", tool.probe]).output();
+        !probed.is_ok_and(|output| output.status.success())
+    };
+    let missing = tools.collect::<BTreeSet<_>>().into_iter().filter(is_missing);
+    let lines: String =
+        missing.map(|tool| format!("\n  {}: {}", tool.name, tool.install)).collect();
+    ensure!(lines.is_empty(), "these tests need what is missing here:{lines}");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_tool_is_named_once_with_its_install_command() {
+        let (shell, absent) = (debian!("sh", "dash"), debian!("no-such-program", "its-package"));
+        check([&shell].into_iter()).unwrap();
+        let error = check([&absent, &shell, &absent].into_iter()).unwrap_err().to_string();
+        let lines: Vec<&str> = error.lines().skip(1).collect();
+        assert_eq!(lines, ["  no-such-program: sudo apt-get install its-package"]);
+    }
+}
