@@ -38,6 +38,11 @@ pub enum SaslSetupError {
          each other"
     )]
     NoLogin { key: String },
+    #[error(
+        "{key} gives the user {user} an empty password, so anyone could log in as that user: set a \
+         password or remove the user. If the password comes from a variable or a file, that is empty"
+    )]
+    EmptyPassword { key: String, user: String },
     #[error("sasl.oauthbearer.jwks.endpoint.url: {0}")]
     Jwks(String),
     #[error("the system gives no random numbers")]
@@ -83,7 +88,7 @@ impl SaslRules {
             if mechanism == Mechanism::OAuthBearer {
                 tokens = Tokens::new(&config.tokens, module.as_ref(), machine)?;
             }
-            let known = Known::of(mechanism, module.as_ref())?;
+            let known = Known::of(mechanism, module.as_ref(), &key)?;
             mechanisms.push(MechanismRules { mechanism, session_max: of.session_max, known });
         }
         Ok(Self {

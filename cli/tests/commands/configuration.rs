@@ -77,7 +77,10 @@ fn log(folder: &Path) -> String {
 #[test]
 fn config_check_refuses_what_the_start_refuses() {
     let tls = "listeners=SSL://127.0.0.1:0\nsecurity.inter.broker.protocol=SSL\nssl.keystore.location=gone.p12\n";
+    let scram = "sasl.enabled.mechanisms=SCRAM-SHA-256
+listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config=x.ScramLoginModule required user_admin=";
     for (settings, cause) in [
+        (format!("{SASL}a;\n{scram}\"\";"), "gives the user admin an empty password"),
         (format!("{SASL}\"open;"), "a quote is not closed"),
         (tls.to_owned(), "gone.p12 cannot be read"),
         (format!("{tls}ssl.principal.mapping.rules=RULE:(.*)/$$1/"), "refers to no group"),

@@ -43,6 +43,7 @@ impl Known {
     pub(super) fn of(
         mechanism: Mechanism,
         module: Option<&LoginModule>,
+        jaas_key: &str,
     ) -> Result<Self, SaslSetupError> {
         let Some(module) = module else { return Ok(Self::None) };
         let hash = match mechanism {
@@ -58,6 +59,14 @@ impl Known {
         let own = option("username").zip(option("password"));
         let mut users = BTreeMap::new();
         for (user, password) in own.into_iter().chain(module.users()) {
+            // A template with unset variables leaves `username="" password=""`, which is no account.
+            if user.is_empty() {
+                continue;
+            }
+            if password.is_empty() {
+                let (key, user) = (jaas_key.to_owned(), user.to_owned());
+                return Err(SaslSetupError::EmptyPassword { key, user });
+            }
             let (salt, iterations) = (random::<SALT_LEN>()?.to_vec(), ITERATIONS_MIN);
             let count = NonZeroU32::new(iterations.unsigned_abs()).unwrap_or(NonZeroU32::MIN);
             let salted = hash.salted(password, &salt, count);

@@ -45,6 +45,8 @@ fn passwords(security: &ListenerSecurity) -> Vec<(String, String)> {
         found.extend(option("username").zip(option("password")));
         found.extend(module.users().map(|(user, word)| (user.to_owned(), word.to_owned())));
     }
+    // PLAIN refuses an empty password from a client, and anyone could derive the cluster secret from it.
+    found.retain(|(_, password)| !password.is_empty());
     found
 }
 
@@ -91,6 +93,12 @@ mod tests {
         assert_eq!(lines(&config, Some(&admins)), [line("admin", "a"), line("zoe", "c")]);
         let open = authorizer("User:admin;User:ANONYMOUS");
         assert_eq!(lines(&config, Some(&open)), Vec::<String>::new(), "as in Kafka it is meant");
+    }
+
+    #[test]
+    fn an_empty_password_does_not_authenticate_a_broker() {
+        let config = config(&[(JAAS, "x.Y required user_admin=\"\" user_zoe=\"c\";")]);
+        assert_eq!(lines(&config, None), [cluster_secret::line_of_account("zoe", "c")]);
     }
 
     #[test]
