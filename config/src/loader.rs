@@ -184,9 +184,10 @@ impl Loaded {
     }
 }
 
-/// Whether a template variable such as `${PASSWORD}` was left unexpanded.
+/// Whether a template variable such as `${PASSWORD}` or `${ env:PASSWORD }` was left unexpanded.
 fn has_shell_variable(text: &str) -> bool {
-    let is_name = |name: &str| !name.is_empty() && name.chars().all(is_name_character);
+    let is_part = |c: char| is_name_character(c) || matches!(c, ' ' | ':' | '/');
+    let is_name = |name: &str| !name.is_empty() && name.chars().all(is_part);
     text.split("${").skip(1).any(|rest| rest.split_once('}').is_some_and(|(name, _)| is_name(name)))
 }
 

@@ -11,6 +11,7 @@ use crate::typed::Typed;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const JAAS: &str = "sasl.jaas.config";
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
 
 pub(super) fn warnings(values: &Values) -> Vec<Warning> {
     let text = |name: &str| values.get(name).map_or("", |text| text.trim());
@@ -29,12 +30,10 @@ pub(super) fn warnings(values: &Values) -> Vec<Warning> {
         warn(JAAS, Impact::Security, format!("write listener.name.LISTENER.MECHANISM.{JAAS}."));
     }
     const TIERING: &str = "remote.log.storage.system.enable";
-    if !text("ottla.remote.store").is_empty() && !text(TIERING).eq_ignore_ascii_case("true") {
-        warn(
-            "ottla.remote.store",
-            Impact::Data,
-            format!("nothing is uploaded without {TIERING}=true."),
-        );
+    for name in ["ottla.remote.store", "remote.log.storage.manager.class.name"] {
+        if !text(name).is_empty() && !text(TIERING).eq_ignore_ascii_case("true") {
+            warn(name, Impact::Data, format!("nothing is uploaded without {TIERING}=true."));
+        }
     }
     // Invalid listeners are refused elsewhere.
     let Ok(listeners) = Listeners::from_typed(Typed::new(Scope::Broker, values)) else {
@@ -48,10 +47,10 @@ pub(super) fn warnings(values: &Values) -> Vec<Warning> {
         );
         warn(CLIENT_AUTH, Impact::Security, reason);
     }
-    let is_cluster = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"]
-        .iter()
-        .any(|key| !text(key).is_empty());
-    if let Some(reason) = unencrypted_replication(&listeners).filter(|_| is_cluster) {
+    for (name, reason) in unused_protections(&listeners, values) {
+        warn(name, Impact::Security, reason.to_owned());
+    }
+    if let Some(reason) = unencrypted_replication(&listeners).filter(|_| is_cluster(values)) {
         let keys = ["inter.broker.listener.name", "security.inter.broker.protocol"];
         warn(keys[usize::from(text(keys[0]).is_empty())], Impact::Security, reason);
     }
@@ -67,6 +66,49 @@ pub(super) fn warnings(values: &Values) -> Vec<Warning> {
 
 const fn has_tls(listener: &Listener) -> bool {
     matches!(listener.protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
+}
+
+const fn has_sasl(listener: &Listener) -> bool {
+    matches!(listener.protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
+}
+
+fn is_set(values: &Values, name: &str) -> bool {
+    values.get(name).is_some_and(|text| !text.trim().is_empty())
+}
+
+fn is_cluster(values: &Values) -> bool {
+    is_set(values, "controller.quorum.voters")
+        || is_set(values, "controller.quorum.bootstrap.servers")
+}
+
+fn is_https(values: &Values) -> bool {
+    values.get("ottla.http.listener").is_some_and(|it| it.starts_with("https://"))
+}
+
+/// The keys that ask for encryption or authentication which no listener applies, with the reason.
+fn unused_protections(listeners: &Listeners, values: &Values) -> Vec<(&'static str, &'static str)> {
+    const KEY_STORE: &str = "ssl.keystore.location";
+    const SECRET_REQUIRED: &str = "ottla.cluster.secret.required";
+    let uses_tls = listeners.listeners.iter().any(has_tls);
+    let uses_sasl = listeners.listeners.iter().any(has_sasl);
+    let mut found = Vec::new();
+    if is_set(values, KEY_STORE) && !uses_tls && !is_https(values) {
+        found.push((KEY_STORE, "no listener uses SSL or SASL_SSL, so nothing is encrypted."));
+    }
+    if is_set(values, MECHANISMS) && !uses_sasl {
+        found.push((MECHANISMS, "no listener uses SASL_PLAINTEXT or SASL_SSL."));
+    }
+    let is_required =
+        values.get(SECRET_REQUIRED).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
+    let has_credentials = is_set(values, "ottla.cluster.secret.file")
+        || (uses_sasl && values.keys().any(|name| name.ends_with(JAAS)))
+        || listeners.listeners.iter().any(|of| of.role == ListenerRole::Controller && has_tls(of));
+    if is_required && !has_credentials {
+        let reason = "this node has neither a secret nor passwords to check a joining broker with; run \
+                      `ottla cluster secret FILE` and set ottla.cluster.secret.file.";
+        found.push((SECRET_REQUIRED, reason));
+    }
+    found
 }
 
 /// Kafka replicates over the inter-broker listener; Ottla replicates over the controller listener.
@@ -108,17 +150,14 @@ fn unused_override(
             key.name
         ));
     }
-    let is_https = values.get("ottla.http.listener").is_some_and(|it| it.starts_with("https://"));
-    if written == "http" && is_https && is_tls {
+    if written == "http" && is_https(values) && is_tls {
         return None;
     }
     let Some(listener) = listeners.listeners.iter().find(|of| of.name.to_lowercase() == written)
     else {
         return Some(format!("listeners has no listener named {}.", written.to_uppercase()));
     };
-    let has_sasl =
-        matches!(listener.protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl);
-    if (is_tls && !has_tls(listener)) || (!is_tls && !has_sasl) {
+    if (is_tls && !has_tls(listener)) || (!is_tls && !has_sasl(listener)) {
         return Some(format!("listener {} uses {}.", listener.name, listener.protocol.name()));
     }
     if mechanism.is_empty() {
@@ -128,7 +167,6 @@ fn unused_override(
     if is_tls {
         return Some(format!("write listener.name.{written}.{}.", key.name));
     }
-    const MECHANISMS: &str = "sasl.enabled.mechanisms";
     let enabled = values
         .get(&format!("listener.name.{written}.{MECHANISMS}"))
         .or_else(|| values.get(MECHANISMS));

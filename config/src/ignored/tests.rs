@@ -24,6 +24,15 @@ fn ignored_security_and_data_settings_are_warnings() {
         ("unclean.leader.election.enable=true", "affects data"),
         ("rsm.config.storage.s3.sse.kms.key.id=k", "affects security"),
         ("config.providers.env.allowlist.pattern=A", "param.allowlist.pattern"),
+        ("share.auto.offset.reset=earliest", "did you mean group.share.auto.offset.reset?"),
+        ("errors.deadletterqueue.topic.name=dlq.a", "did you mean group.errors."),
+        ("host.name=127.0.0.1", "the addresses in listeners"),
+        ("quota.producer.default=1", "ottla quota"),
+        ("ottla.cluster.secret.required=true", "neither a secret nor passwords"),
+        (
+            "remote.log.storage.manager.class.name=io.aiven.kafka.tieredstorage.RemoteStorageManager",
+            "nothing is uploaded",
+        ),
         ("confluent.tier.enable=true", "affects data"),
         ("authorizer.class=x", "did you mean authorizer.class.name?"),
         ("ssl.client.authentication=required", "did you mean ssl.client.auth?"),
@@ -56,9 +65,18 @@ fn tuning_and_values_that_ask_for_what_ottla_does_are_no_warnings() {
         rsm.config.chunk.size=1 rlmm.config.remote.log.metadata.topic.replication.factor=1 \
         confluent.license.topic.replication.factor=1 zookeeper.set.acl=true \
         listener.name.sasl_ssl.ssl.client.auth=required listener.name.sasl_ssl.max.connections=5 \
-        listener.name.sasl_ssl.plain.sasl.jaas.config=x \
+        listener.name.sasl_ssl.plain.sasl.jaas.config=x ottla.cluster.secret.required=true \
+        ssl.keystore.location=a.p12 remote.log.storage.system.enable=true \
         remote.log.storage.manager.class.name=io.aiven.kafka.tieredstorage.RemoteStorageManager";
     assert_eq!(warned(&format!("{SASL_SSL} {harmless}")), Vec::<String>::new());
+}
+
+#[test]
+fn tls_and_sasl_settings_without_their_listener_are_warnings() {
+    for setting in ["ssl.keystore.location=a.p12", "sasl.enabled.mechanisms=PLAIN"] {
+        let found = warned(&format!("listeners=PLAINTEXT://:9092 {setting}"));
+        assert!(found.len() == 1 && found[0].contains("no listener uses"), "{setting}: {found:?}");
+    }
 }
 
 /// A reason that is declared harmless must not hide a key whose name says otherwise.

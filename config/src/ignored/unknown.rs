@@ -52,6 +52,23 @@ const DATA: &[&str] = &[
     "validat",
 ];
 
+/// Names whose words do not show their impact, with what to write instead.
+const REPLACED: &[(&str, Impact, &str)] = &[
+    ("data.dir", Impact::Data, "data is stored in log.dirs."),
+    ("host.name", Impact::Security, "the broker binds the addresses in listeners."),
+    ("quota.consumer.default", Impact::Security, "set a default quota with `ottla quota`."),
+    ("quota.producer.default", Impact::Security, "set a default quota with `ottla quota`."),
+];
+
+/// The group keys that decide which records a share group receives, and where rejected ones go.
+const GROUP_DATA: &[&str] = &[
+    "errors.deadletterqueue.copy.record.enable",
+    "errors.deadletterqueue.topic.name",
+    "share.auto.offset.reset",
+    "share.delivery.count.limit",
+    "share.isolation.level",
+];
+
 fn words(name: &str) -> Vec<&str> {
     name.split(['.', '_', '-']).filter(|word| !word.is_empty()).collect()
 }
@@ -69,7 +86,7 @@ pub(super) fn impact(name: &str) -> Impact {
         Impact::None
     } else if has(SECURITY) {
         Impact::Security
-    } else if has(DATA) {
+    } else if has(DATA) || GROUP_DATA.contains(&name.as_str()) {
         Impact::Data
     } else {
         Impact::None
@@ -77,8 +94,12 @@ pub(super) fn impact(name: &str) -> Impact {
 }
 
 /// The key that a name differs from only by abbreviated or spelled-out words, or by a missing last word.
+/// For a group key that affects data, it is the key of the broker-wide default.
 #[must_use]
 pub fn intended_key(name: &str) -> Option<String> {
+    if GROUP_DATA.contains(&name) {
+        return Some(catalog::broker_default_of_group_key(name));
+    }
     let Some((listener, rest)) =
         name.strip_prefix("listener.name.").and_then(|it| it.split_once('.'))
     else {
@@ -110,6 +131,9 @@ fn similar_key(name: &str) -> Option<&'static str> {
 }
 
 pub(super) fn warning(name: &str) -> Option<Warning> {
+    if let Some(&(_, impact, reason)) = REPLACED.iter().find(|(known, ..)| *known == name) {
+        return Some(Warning { name: name.to_owned(), impact, reason: reason.to_owned() });
+    }
     let intended = intended_key(name);
     let impact = match (impact(name), &intended) {
         (Impact::None, Some(key)) => impact(key),

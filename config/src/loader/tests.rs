@@ -260,6 +260,12 @@ fn ignored_security_settings_are_warnings_with_their_origin() {
 }
 
 #[test]
+fn a_placeholder_with_spaces_is_a_warning() {
+    let loaded = load(&with_provider("ssl.key.password=${ env:APP_PASSWORD }\n")).unwrap();
+    assert!(loaded.warnings().concat().contains("used literally"));
+}
+
+#[test]
 fn a_malformed_set_argument_is_not_repeated() {
     let settings =
         ["ssl.key.password:s3cret", "ssl.key.password:s3cret=="].map(str::to_owned).to_vec();
