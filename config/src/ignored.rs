@@ -15,6 +15,7 @@ use crate::remote::plugin;
 mod combinations;
 mod unknown;
 
+pub use combinations::of_dynamic;
 pub use unknown::intended_key;
 
 /// An ignored setting that affects security or data.

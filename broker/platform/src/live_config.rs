@@ -66,10 +66,14 @@ impl LiveConfig {
 /// Logs the dynamic settings that have just become ignored although they affect security or data.
 fn warn_of_ignored(before: &ConfigLayers, after: &ConfigLayers) {
     let known = ignored::warnings(&before.effective());
-    for warning in ignored::warnings(&after.effective()).iter().filter(|it| !known.contains(it)) {
+    let values = after.effective();
+    for warning in ignored::warnings(&values).iter().filter(|it| !known.contains(it)) {
         tracing::warn!("dynamic config: {warning}");
     }
     for (name, text) in after.dynamic_default.iter().chain(&after.dynamic_broker) {
+        if let Some(warning) = ignored::of_dynamic(name, &values) {
+            tracing::warn!("dynamic config: {warning}");
+        }
         if providers::has_placeholder(text) {
             tracing::warn!(
                 key = name,

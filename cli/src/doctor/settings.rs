@@ -42,9 +42,13 @@ async fn of_broker(client: &Client, id: i32) -> Option<Vec<Step>> {
     let entries =
         tokio::time::timeout(client.options().dial_patience, describing).await.ok()?.ok()?;
     entries.iter().find(|entry| entry.name.starts_with(OTTLA_PREFIX))?;
+    let dynamic = entries.iter().filter(|entry| entry.source.starts_with("DYNAMIC_"));
+    let dynamic: Vec<String> = dynamic.map(|entry| entry.name.clone()).collect();
     let set = entries.into_iter().filter(|entry| entry.source != ConfigSource::Default.name());
     let values: Values = set.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect();
-    Some(ignored::warnings(&values).iter().map(|warning| step(&resource, warning)).collect())
+    let mut warnings = ignored::warnings(&values);
+    warnings.extend(dynamic.iter().filter_map(|name| ignored::of_dynamic(name, &values)));
+    Some(warnings.iter().map(|warning| step(&resource, warning)).collect())
 }
 
 async fn of_topics(client: &Client, names: &[String]) -> Vec<Step> {

@@ -64,6 +64,28 @@ pub(super) fn warnings(values: &Values) -> Vec<Warning> {
     found
 }
 
+/// The warning for a key that is set as a dynamic config. Listeners for clients apply dynamic TLS and SASL
+/// settings, but a cluster's controller listener and the HTTP port read theirs before the metadata.
+#[must_use]
+pub fn of_dynamic(name: &str, values: &Values) -> Option<Warning> {
+    let key = catalog::listener_override(name)?;
+    let (written, _) = name.strip_prefix("listener.name.")?.split_once('.')?;
+    let listeners = Listeners::from_typed(Typed::new(Scope::Broker, values)).ok()?;
+    let is_static = match listeners.listeners.iter().find(|of| of.name.to_lowercase() == written) {
+        Some(listener) => listener.role == ListenerRole::Controller && is_cluster(values),
+        None => written == "http",
+    };
+    let is_security = key.name.starts_with("ssl.") || key.name.starts_with("sasl.");
+    (is_static && is_security).then(|| Warning {
+        name: name.to_owned(),
+        impact: Impact::Security,
+        reason:
+            "this listener ignores dynamic configs; set the key in the broker's own configuration \
+                 and restart the broker."
+                .to_owned(),
+    })
+}
+
 const fn has_tls(listener: &Listener) -> bool {
     matches!(listener.protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
 }

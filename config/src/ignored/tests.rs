@@ -6,10 +6,13 @@ const SASL_SSL: &str = "listeners=SASL_SSL://:9092,CONTROLLER://:9093 controller
     listener.security.protocol.map=SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT \
     security.inter.broker.protocol=SASL_SSL sasl.enabled.mechanisms=PLAIN";
 
-fn warned(settings: &str) -> Vec<String> {
+fn parsed(settings: &str) -> Values {
     let pairs = settings.split_whitespace().filter_map(|pair| pair.split_once('='));
-    let values = pairs.map(|(name, text)| (name.to_owned(), text.to_owned())).collect();
-    warnings(&values).iter().map(ToString::to_string).collect()
+    pairs.map(|(name, text)| (name.to_owned(), text.to_owned())).collect()
+}
+
+fn warned(settings: &str) -> Vec<String> {
+    warnings(&parsed(settings)).iter().map(ToString::to_string).collect()
 }
 
 #[test]
@@ -76,6 +79,15 @@ fn tls_and_sasl_settings_without_their_listener_are_warnings() {
     for setting in ["ssl.keystore.location=a.p12", "sasl.enabled.mechanisms=PLAIN"] {
         let found = warned(&format!("listeners=PLAINTEXT://:9092 {setting}"));
         assert!(found.len() == 1 && found[0].contains("no listener uses"), "{setting}: {found:?}");
+    }
+}
+
+#[test]
+fn dynamic_tls_settings_of_the_controller_and_http_listeners_are_warnings() {
+    let values = parsed(&format!("{SASL_SSL} controller.quorum.voters=1@a:9093"));
+    for (listener, is_ignored) in [("controller", true), ("http", true), ("sasl_ssl", false)] {
+        let name = format!("listener.name.{listener}.ssl.truststore.location");
+        assert_eq!(of_dynamic(&name, &values).is_some(), is_ignored, "{name}");
     }
 }
 
