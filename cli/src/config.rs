@@ -256,6 +256,7 @@ fn ignored_changes(
             Resource::Topic(_) => catalog::lookup(Scope::Topic, name),
             Resource::Group(_) => catalog::lookup(Scope::Group, name),
             Resource::Broker(_) => catalog::broker_key(name),
+            Resource::BrokerLogger(_) => None,
         };
         ignored::of_key(key?, value)
     });
@@ -265,7 +266,7 @@ fn ignored_changes(
 /// What an error is about: the number of a broker says nothing by itself.
 fn target(resource: &Resource) -> String {
     match resource {
-        Resource::Broker(_) => resource.title(),
+        Resource::Broker(_) | Resource::BrokerLogger(_) => resource.title(),
         Resource::Topic(name) | Resource::Group(name) => name.clone(),
     }
 }
@@ -353,6 +354,7 @@ fn default_value(entry: &ConfigEntry, resource: &Resource) -> Option<String> {
         Resource::Group(_) => "DYNAMIC_GROUP_CONFIG",
         Resource::Broker(Some(_)) => "DYNAMIC_BROKER_CONFIG",
         Resource::Broker(None) => "DYNAMIC_DEFAULT_BROKER_CONFIG",
+        Resource::BrokerLogger(_) => "DYNAMIC_BROKER_LOGGER_CONFIG",
     };
     let rest = entry.synonyms.iter().find(|synonym| synonym.source != own);
     rest.and_then(|synonym| synonym.value.clone())

@@ -23,6 +23,8 @@ pub enum Resource {
     Topic(String),
     /// `None`: the default of all brokers.
     Broker(Option<i32>),
+    /// The log levels of a broker.
+    BrokerLogger(i32),
     Group(String),
 }
 
@@ -31,6 +33,7 @@ impl Resource {
         match self {
             Self::Topic(_) => 2,
             Self::Broker(_) => 4,
+            Self::BrokerLogger(_) => 8,
             Self::Group(_) => 32,
         }
     }
@@ -39,6 +42,7 @@ impl Resource {
         match self {
             Self::Topic(_) => "topic",
             Self::Broker(_) => "broker",
+            Self::BrokerLogger(_) => "broker-logger",
             Self::Group(_) => "group",
         }
     }
@@ -47,6 +51,7 @@ impl Resource {
         match self {
             Self::Topic(name) | Self::Group(name) => name.clone(),
             Self::Broker(id) => id.map(|id| id.to_string()).unwrap_or_default(),
+            Self::BrokerLogger(id) => id.to_string(),
         }
     }
 
@@ -124,7 +129,9 @@ pub async fn describe(
         if version >= 3 { request.with_include_documentation(true) } else { request }
     };
     let response: DescribeConfigsResponse = match resource {
-        Resource::Broker(Some(id)) => client.broker(*id, build).await?,
+        Resource::Broker(Some(id)) | Resource::BrokerLogger(id) => {
+            client.broker(*id, build).await?
+        }
         _ => client.any(build).await?,
     };
     let mut entries = Vec::new();
@@ -188,7 +195,9 @@ pub async fn alter(
             .with_validate_only(effect == Effect::ValidateOnly)
     };
     let response = match resource {
-        Resource::Broker(Some(id)) => client.broker(*id, build).await?,
+        Resource::Broker(Some(id)) | Resource::BrokerLogger(id) => {
+            client.broker(*id, build).await?
+        }
         _ => client.any(build).await?,
     };
     let verdict = response.responses.into_iter().next().map_or_else(

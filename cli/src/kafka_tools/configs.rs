@@ -1,4 +1,4 @@
-//! `kafka-configs`: the configs of topics, brokers and groups; SCRAM credentials and quotas (`clients`).
+//! `kafka-configs`: the configs of topics, brokers, loggers and groups; SCRAM credentials and quotas (`clients`).
 
 mod clients;
 
@@ -14,12 +14,12 @@ use super::options::{Options, Spec, number};
 use super::output::{joined, out};
 
 pub(super) const SPEC: Spec = Spec {
-    values: "entity-type entity-name topic broker group user client ip add-config add-config-file delete-config",
+    values: "entity-type entity-name topic broker broker-logger group user client ip add-config add-config-file delete-config",
     flags: "describe alter all entity-default broker-defaults user-defaults client-defaults ip-defaults",
     ..Spec::NONE
 };
 /// Each has an option of its name, and is an entity type with an `s`.
-const KINDS: [&str; 6] = ["topic", "broker", "group", "user", "client", "ip"];
+const KINDS: [&str; 7] = ["topic", "broker", "broker-logger", "group", "user", "client", "ip"];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Name<'a> {
@@ -126,6 +126,7 @@ fn resource(kind: &str, name: Name<'_>) -> Outcome<Resource> {
         ("topic", Name::One(name)) => Ok(Resource::Topic(name.to_owned())),
         ("group", Name::One(name)) => Ok(Resource::Group(name.to_owned())),
         ("broker", Name::One(id)) => Ok(Resource::Broker(Some(number("entity-name", id)?))),
+        ("broker-logger", Name::One(id)) => Ok(Resource::BrokerLogger(number("entity-name", id)?)),
         ("broker", _) => Ok(Resource::Broker(None)),
         _ => Err(ToolError::usage(format!("{kind}s have no default entity"))),
     }
@@ -136,7 +137,7 @@ async fn describe(client: &Client, kind: &str, name: Name<'_>, shows_all: bool) 
         "topic" => {
             client.metadata(None).await?.topics.into_iter().map(|topic| topic.name).collect()
         }
-        "broker" => client
+        "broker" | "broker-logger" => client
             .metadata(Some(&[]))
             .await?
             .brokers
@@ -163,8 +164,11 @@ async fn describe(client: &Client, kind: &str, name: Name<'_>, shows_all: bool) 
         } else {
             configs::describe(client, &resource).await?
         };
-        let own =
-            if name == Name::Default { "DEFAULT_BROKER".to_owned() } else { kind.to_uppercase() };
+        let own = if name == Name::Default {
+            "DEFAULT_BROKER".to_owned()
+        } else {
+            kind.to_uppercase().replace('-', "_")
+        };
         let is_dynamic = |entry: &ConfigEntry| entry.source == format!("DYNAMIC_{own}_CONFIG");
         if is_missing && !entries.iter().any(is_dynamic) {
             out(format!(

@@ -141,6 +141,20 @@ fn the_tools_answer_as_kafkas_do() {
 }
 
 #[test]
+fn kafka_configs_changes_log_levels() {
+    let broker = Broker::start();
+    let alter = "kafka-configs @ --entity-type broker-loggers --entity-name 1 --alter";
+    let is_debug = || {
+        let levels = broker.ok("kafka-configs @ --broker-logger 1 --describe", "");
+        levels.contains("  kafka.log=DEBUG ")
+    };
+    broker.ok(&format!("{alter} --add-config kafka.log=DEBUG"), "");
+    assert!(is_debug());
+    broker.ok(&format!("{alter} --delete-config kafka.log"), "");
+    assert!(!is_debug());
+}
+
+#[test]
 fn an_option_that_would_be_ignored_is_refused() {
     let broker = Broker::start();
     for (line, reason) in [
