@@ -1,7 +1,8 @@
 //! `kafka-console-consumer`: records to stdout, alone or as a member of a group.
 //!
 //! Owns: which partitions are read from where, and the loop of join, fetch, commit and leave. Never: creates
-//! a topic; it waits for one, and reads partitions that appear later from their beginning.
+//! a topic; it waits for one, and reads partitions that appear later from their beginning. Invariant: an
+//! offline partition does not hold up the others.
 
 mod formatter;
 mod plan;
@@ -65,6 +66,7 @@ pub(super) async fn run(options: &Options) -> Outcome {
         printer,
         member: None,
         committed: BTreeMap::new(),
+        unavailable: BTreeMap::new(),
         last_record: Instant::now(),
     };
     let outcome = tokio::select! {
@@ -144,6 +146,20 @@ async fn next_change(
     }
 }
 
+/// Completes when one of these partitions answers ListOffsets again; never, if there are none.
+async fn next_available(client: &Arc<Client>, plan: &Plan, unavailable: &BTreeMap<Partition, i64>) {
+    if unavailable.is_empty() {
+        return std::future::pending().await;
+    }
+    loop {
+        sleep(REFRESH).await;
+        let answers = offsets::list(client, unavailable, plan.fetch.isolation).await;
+        if answers.is_ok_and(|answers| answers.values().any(Result::is_ok)) {
+            return;
+        }
+    }
+}
+
 struct Consumer {
     client: Arc<Client>,
     plan: Plan,
@@ -152,6 +168,8 @@ struct Consumer {
     member: Option<(Member, Vec<String>)>,
     /// The group's offsets as this member last read or wrote them.
     committed: BTreeMap<Partition, i64>,
+    /// The assigned partitions whose start offset is not known yet, with the time to ask them for.
+    unavailable: BTreeMap<Partition, i64>,
     last_record: Instant,
 }
 
@@ -232,7 +250,8 @@ impl Consumer {
         let owned: BTreeSet<&Partition> = assigned.iter().collect();
         positions.retain(|partition, _| owned.contains(partition));
         self.committed.retain(|partition, _| owned.contains(partition));
-        let mut asked = BTreeMap::new();
+        self.unavailable.clear();
+        let mut asked: BTreeMap<Partition, i64> = BTreeMap::new();
         for partition in assigned {
             match self.plan.start {
                 _ if positions.contains_key(partition) => {}
@@ -250,11 +269,22 @@ impl Consumer {
             }
         }
         if !asked.is_empty() {
-            for (partition, answer) in
-                offsets::list(&self.client, &asked, self.plan.fetch.isolation).await?
-            {
-                let found = answer.map_err(|error| Failure::partition(&partition, error))?;
-                positions.insert(partition, Place::at(found.offset));
+            let answers =
+                offsets::list_explained(&self.client, &asked, self.plan.fetch.isolation).await?;
+            for (partition, answer) in answers {
+                match answer {
+                    Ok(found) => {
+                        positions.insert(partition, Place::at(found.offset));
+                    }
+                    Err(error) if error.is_temporary() => {
+                        let (topic, index) = &partition;
+                        err(format!(
+                            "warning: {topic}-{index}: {error}; it is read when it is back"
+                        ));
+                        self.unavailable.extend(asked.remove_entry(&partition));
+                    }
+                    Err(error) => return Err(Failure::partition(&partition, error).into()),
+                }
             }
         }
         Ok(positions
@@ -265,7 +295,7 @@ impl Consumer {
 
     /// Prints records. True if the assignment has to be renewed, false at the end.
     async fn fetch(&mut self, mut fetcher: Fetcher, known: &BTreeSet<Partition>) -> Outcome<bool> {
-        let Self { client, plan, printer, member, committed, last_record } = self;
+        let Self { client, plan, printer, member, committed, unavailable, last_record } = self;
         let member = member.as_ref().map(|(member, _)| member);
         let printing = async {
             let (mut last_commit, mut has_partitions) = (Instant::now(), true);
@@ -301,6 +331,7 @@ impl Consumer {
         tokio::select! {
             ended = printing => ended,
             changed = next_change(client, plan, member, known) => changed.map(|()| true),
+            () = next_available(client, plan, unavailable) => Ok(true),
         }
     }
 

@@ -51,7 +51,7 @@ pub(super) async fn run(options: &Options) -> Outcome {
         ));
     }
     for ((topic, index), answer) in
-        offsets::list(&client, &asked, Isolation::ReadUncommitted).await?
+        offsets::list_explained(&client, &asked, Isolation::ReadUncommitted).await?
     {
         match answer {
             Ok(found) if found.offset >= 0 => out(format!("{topic}:{index}:{}", found.offset)),

@@ -116,6 +116,12 @@ fn an_offline_partition_is_named_and_the_rest_is_shown() {
         assert!(said.err.contains("t-2: ") && said.err.contains(CAUSE), "{line}: {}", said.err);
         assert_eq!(said.code, code, "{line}: {}", said.err);
     }
+    for tool in ["kafka-console-consumer --from-beginning --max-messages 2", "kafka-get-offsets"] {
+        let line = format!("{tool} --topic t --bootstrap-server {}", cluster.bootstrap());
+        let said = done(&cluster, &line);
+        assert_eq!(said.out.lines().count(), 2, "{line}: {}", said.out);
+        assert!(said.err.contains(CAUSE), "{line}: {}", said.err);
+    }
 }
 
 #[test]

@@ -179,7 +179,7 @@ async fn new_offsets(
 
 async fn list(client: &Arc<Client>, partitions: &[Partition], time: i64) -> Outcome<Offsets> {
     let asked = partitions.iter().map(|partition| (partition.clone(), time)).collect();
-    let answers = offsets::list(client, &asked, Isolation::ReadUncommitted).await?;
+    let answers = offsets::list_explained(client, &asked, Isolation::ReadUncommitted).await?;
     let mut offsets = Offsets::new();
     for (partition, answer) in answers {
         let found = answer.map_err(|error| Failure::partition(&partition, error))?;
