@@ -110,6 +110,9 @@ pub(crate) fn is_marker_segment(id: Uuid) -> bool {
     id.as_u64_pair().0 == MARKER_SEGMENT
 }
 
+/// The first marker's offset, the batches, and the transaction index.
+type Markers = (Offset, Vec<u8>, Vec<Aborted>);
+
 impl Boundary {
     /// `known` is what the lost cluster last recorded of the partition.
     pub(crate) fn decide(mut tail: Tail, known: End, gap: Gap) -> Self {
@@ -202,11 +205,7 @@ impl Boundary {
         Ok(Some(MarkerSegment { segment: Segment::found(&name, &manifest)?, objects }))
     }
 
-    /// The first marker's offset, the batches, and the transaction index.
-    fn markers(
-        &self,
-        now: Timestamp,
-    ) -> Result<(Offset, Vec<u8>, Vec<Aborted>), Box<dyn std::error::Error>> {
+    fn markers(&self, now: Timestamp) -> Result<Markers, Box<dyn std::error::Error>> {
         let open = &self.tail.open;
         let base = self.next.plus(-i64::try_from(open.len().max(1))?);
         let mut log = Vec::new();

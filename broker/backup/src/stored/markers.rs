@@ -29,7 +29,8 @@ impl Contents {
         let paged = self.list.pages.iter().map(|page| page.max_timestamp);
         let records = uploaded.iter().filter(|of| !is_marker_segment(of.id));
         let newest = paged.chain(records.map(|of| of.max_timestamp)).max();
-        let before = uploaded.last().map(|last| last.to).or(self.list.pages.last().map(|of| of.to));
+        let before =
+            uploaded.last().map(|last| last.to).or_else(|| self.list.pages.last().map(|of| of.to));
         let mut tail = Tail {
             start: self.first().map_or(end, |first| self.list.start.max(first)),
             uploaded: before.unwrap_or(Offset::ZERO),
