@@ -104,6 +104,8 @@ pub struct Loaded {
     pub unresolved: Values,
     /// Unknown names that look like security or data settings, or like misspelt keys.
     pub unknown: BTreeMap<String, Origin>,
+    /// Invalid values of keys that earlier releases ignored. A file that started then still starts.
+    pub skipped: Vec<LoadProblem>,
 }
 
 impl fmt::Debug for Loaded {
@@ -144,6 +146,9 @@ impl Loaded {
         let mut lines: Vec<String> = found.iter().map(|it| at(&it.name, it.to_string())).collect();
         let others = self.misspelt().filter(|(name, _)| found.iter().all(|it| it.name != *name));
         lines.extend(others.map(|(_, problem)| problem.to_string()));
+        lines.extend(
+            self.skipped.iter().map(|problem| format!("{problem}; the setting is ignored")),
+        );
         for (name, text) in &self.values {
             let is_secret = key_of(name).is_some_and(KeyOf::is_secret);
             if is_secret && !self.unresolved.contains_key(name) && has_shell_variable(text) {
@@ -330,6 +335,7 @@ struct Loading {
     strangers: Vec<String>,
     unresolved: Values,
     unknown: BTreeMap<String, Origin>,
+    skipped: Vec<LoadProblem>,
 }
 
 impl Loading {
@@ -367,6 +373,9 @@ impl Loading {
             Ok(text) => {
                 self.origins.insert(setting.name.clone(), setting.origin);
                 self.values.insert(setting.name, text);
+            }
+            Err(sentence) if catalog::own_group_default(&setting.name).is_some() => {
+                self.skipped.push(LoadProblem { origin: setting.origin, sentence });
             }
             Err(sentence) => self.refuse(setting.origin, sentence),
         }
@@ -408,8 +417,8 @@ impl Loading {
         }
         self.notes.extend(notes_without_effect(&self.origins, &self.values));
         self.derive_listeners();
-        let Self { values, origins, notes, unresolved, unknown, .. } = self;
-        Ok(Loaded { values, origins, notes, unresolved, unknown })
+        let Self { values, origins, notes, unresolved, unknown, skipped, .. } = self;
+        Ok(Loaded { values, origins, notes, unresolved, unknown, skipped })
     }
 
     /// Whoever only says what clients are told means the same ports here, as in images of Kafka.

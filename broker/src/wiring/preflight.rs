@@ -90,7 +90,17 @@ fn check_directories(
     dirs: &[PathBuf],
     wanted: NodeId,
 ) -> Result<(), LogDirError> {
+    let mut seen = Vec::new();
     for path in dirs {
+        let resolved = path
+            .canonicalize()
+            .or_else(|_| std::path::absolute(path))
+            .unwrap_or_else(|_| path.clone());
+        if seen.contains(&resolved) {
+            let source = io::Error::other("log.dirs names this directory twice");
+            return Err(LogDirError::Io { path: path.clone(), source });
+        }
+        seen.push(resolved);
         if let Ok(Some(meta)) = MetaProperties::read(fs, path)
             && meta.node_id != wanted
             && !is_blank(fs, path, &meta)

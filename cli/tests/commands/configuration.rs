@@ -93,6 +93,7 @@ listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config=x.ScramLoginModule r
             "remote.log.storage.system.enable=true\nottla.remote.store=ftp://x".to_owned(),
             "ottla.remote.store",
         ),
+        ("log.dirs=twice,./twice".to_owned(), "./twice"),
         ("log.dirs=server.properties/data".to_owned(), "server.properties/data"),
     ] {
         let folder = tempfile::tempdir().unwrap();

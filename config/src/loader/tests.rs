@@ -15,6 +15,17 @@ fn refused(path: &str, text: &str) -> String {
 }
 
 #[test]
+fn an_invalid_value_of_a_key_that_earlier_releases_ignored_is_a_warning() {
+    let loaded = load(&sources("a.properties", "group.share.auto.offset.reset=oldest\n")).unwrap();
+    assert!(loaded.values.is_empty());
+    let warnings = loaded.warnings().join("\n");
+    assert!(
+        warnings.starts_with("a.properties:1: ") && warnings.ends_with("is ignored"),
+        "{warnings}"
+    );
+}
+
+#[test]
 fn toml_and_properties_say_the_same() {
     let toml = load(&sources(
         "a.toml",
