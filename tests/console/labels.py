@@ -31,7 +31,8 @@ class LabelledProducer:
     """The only writer of its partitions, so a record's sequence number is its offset."""
 
     def __init__(self, bootstrap: str, **settings: Any) -> None:
-        self.client = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, **{key.replace("_", "."): value for key, value in settings.items()}})
+        dotted = {key.replace("_", "."): value for key, value in settings.items()}
+        self.client = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, **dotted})
         self.sent: Counter[tuple[str, int]] = Counter()
 
     def send(self, topic: str, partition: int = 0, fields: dict[str, Any] | None = None, **record: Any) -> str:

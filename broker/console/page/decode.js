@@ -116,6 +116,7 @@ function toProtobuf(bytes) {
     }
     return protobufFields(reader.rest, 0);
   } catch (error) {
+    if (!(error instanceof RangeError)) throw error;
     return `This is not a whole Protobuf message: ${error.message}.`;
   }
 }
