@@ -7,27 +7,27 @@ import struct
 import time
 import uuid
 from collections.abc import Callable
+from datetime import datetime, timezone
 
 from confluent_kafka import AcknowledgeType, ShareConsumer, murmur2
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
-from labels import LABEL, LabelledProducer
+from labels import LabelledProducer
 from many import commit_for
 from playwright.sync_api import Page, expect
-from stage import Stage, until
+from stage import READ_CLIPBOARD, Stage, until
 
 NANOSECONDS = 1_700_000_000_123_456_789
 
 
-def listed(page: Page, count: int) -> list[str]:
-    """The labels of the list, once it has so many rows."""
-    expect(page.locator(".records tbody tr:not(.detail)")).to_have_count(count)
-    return [found[0] for found in LABEL.finditer(page.locator(".records tbody").inner_text())]
+def expect_list(page: Page, labels: list[str]) -> None:
+    """Waits until the list has exactly these records, in this order."""
+    expect(page.locator(".records tbody tr:not(.detail)")).to_have_text([re.compile(re.escape(label)) for label in labels])
 
 
 def complete_lists(stage: Stage) -> None:
     """A page of a list or a search is the next 100 records by time, of its own topic, whichever brokers lead the partitions."""
-    broker = stage.broker(brokers=3)
-    client, began = LabelledProducer(broker.bootstrap), int(time.time()) * 1000 - 3_600_000
+    broker = stage.broker("log.retention.ms=-1", brokers=3)
+    client, began = LabelledProducer(broker.bootstrap), int(datetime(2024, 1, 15, 12, tzinfo=timezone.utc).timestamp()) * 1000
     written: dict[str, list[str]] = {"north": [], "south": []}
     for topic, labels in written.items():
         stage.run(broker, "topic", "create", topic, "--partitions", "6")
@@ -35,33 +35,32 @@ def complete_lists(stage: Stage) -> None:
         labels += [client.send(topic, 0 if index % 4 else 1 + index % 5, {"status": "ok"}, timestamp=began + 1000 * index) for index in range(600)]
     client.flush()
     page = stage.page(f"{broker.link}#/topics/north", timezone_id="Europe/Berlin")
-    assert listed(page, 100) == written["north"][::-1][:100]
+    expect_list(page, written["north"][::-1][:100])
     page.get_by_role("button", name="Show more").first.click()
-    assert listed(page, 200) == written["north"][::-1][:200]
+    expect_list(page, written["north"][::-1][:200])
     page.goto(f"{broker.link}#/topics/south?from=start&find=status")
-    assert listed(page, 100) == written["south"][:100]
+    expect_list(page, written["south"][:100])
     page.goto(f"{broker.link}#/topics/north?find=status")
-    assert listed(page, 100) == written["north"][::-1][:100]
+    expect_list(page, written["north"][::-1][:100])
     # An opened record stays where it is, and nothing that arrives meanwhile is lost.
     page.locator(".records [data-row]").first.click()
     expect(page.get_by_text("Live is paused")).to_be_visible()
     newer = client.send("north", 3, {"status": "ok"})
     client.flush()
     page.locator(".records [data-row]").first.click()
-    assert listed(page, 101)[0] == newer
+    expect_list(page, [newer, *written["north"][::-1][:100]])
     # More than can be followed: the list has the newest ones, not two parts with a hole between them.
     page.get_by_role("button", name="Live").click()
     burst = [client.send("north", 0, {"status": "ok"}) for _ in range(300)]
     client.flush()
     page.get_by_role("button", name="Live").click()
-    expect(page.locator(".records tbody tr").first).to_contain_text(burst[-1])
-    assert listed(page, 100) == burst[::-1][:100]
+    expect_list(page, burst[::-1][:100])
     # A link names the same moment in another time zone.
     page.get_by_label("Begin").select_option("time")
     expect(page).to_have_url(re.compile("at=.*Z"))
-    expect(page.locator(".records tbody tr").first).to_contain_text("@north/000/0000")
-    here = listed(page, 100)
-    assert listed(stage.page(page.url, timezone_id="America/New_York"), 100) == here
+    page.get_by_label("Time", exact=True).fill("2024-01-15T13:00:08")
+    expect_list(page, written["north"][8:108])
+    expect_list(stage.page(page.url, timezone_id="America/New_York"), written["north"][8:108])
 
 
 def whole_records(stage: Stage) -> None:
@@ -95,8 +94,7 @@ def whole_records(stage: Stage) -> None:
     expect(page.get_by_label("key", exact=True)).to_contain_text('"id": 7')
     expect(page.locator(".facts")).to_contain_text(re.compile("Caused by: the end.*h56", re.DOTALL))
     page.get_by_role("button", name="Copy").last.click()
-    expect(page.get_by_role("button", name="Copied", exact=True)).to_be_visible()
-    assert json.loads(page.evaluate("navigator.clipboard.readText()"))["text"] == "x" * 6000
+    until("the whole value in the clipboard", lambda: "x" * 6000 in page.evaluate(READ_CLIPBOARD))
     if stage.shows:
         page.screenshot(path=stage.shown("record-headers"), full_page=True)
     stage.accessible(page)

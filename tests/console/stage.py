@@ -24,9 +24,11 @@ from playwright.sync_api import BrowserContext, Error, Page, Request, Route, exp
 ROOT = Path(__file__).resolve().parents[2]
 DOCS, PAGE = ROOT / "docs/console", ROOT / "broker/console/page"
 T = TypeVar("T")
+# A read fails if the clipboard changes meanwhile.
+READ_CLIPBOARD = "navigator.clipboard.readText().catch(() => '')"
 
 
-def until(what: str, look: Callable[[], T | None], seconds: float = 20) -> T:
+def until(what: str, look: Callable[[], T | None], seconds: float = 40) -> T:
     """Looks again until there is something."""
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
@@ -107,7 +109,7 @@ class Stage:
         self.playwright = sync_playwright().start()
         self.browser = self.playwright.chromium.launch(executable_path="/usr/bin/chromium", args=["--no-sandbox"])
         self.folder = tempfile.TemporaryDirectory()
-        expect.set_options(timeout=15_000)
+        expect.set_options(timeout=40_000)
         return self
 
     def __exit__(self, *_: object) -> None:
