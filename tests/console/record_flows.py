@@ -10,7 +10,7 @@ from collections.abc import Callable
 from datetime import datetime, timezone
 
 from confluent_kafka import AcknowledgeType, ShareConsumer, murmur2
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions
 from labels import LabelledProducer
 from many import commit_for
 from playwright.sync_api import Page, expect
@@ -61,6 +61,62 @@ def complete_lists(stage: Stage) -> None:
     page.get_by_label("Time", exact=True).fill("2024-01-15T13:00:08")
     expect_list(page, written["north"][8:108])
     expect_list(stage.page(page.url, timezone_id="America/New_York"), written["north"][8:108])
+
+
+def live_transactions(stage: Stage) -> None:
+    """Records that were listed before their transaction ended get its outcome, and the committed ones are saved."""
+    broker = stage.broker("num.partitions=2")
+    producers = [LabelledProducer(broker.bootstrap, transactional_id=name) for name in ("commits", "aborts")]
+    for partition, producer in enumerate(producers):
+        producer.client.init_transactions(40)
+        producer.client.begin_transaction()
+        for _ in range(2):
+            producer.send("ledger", partition)
+        producer.flush()
+    page = stage.page(f"{broker.link}#/topics/ledger")
+    tags = page.locator(".records .tag")
+    expect(tags).to_have_text(["open"] * 4)
+    producers[0].client.commit_transaction(40)
+    expect(tags).to_have_text(["open"] * 2)
+    producers[1].client.abort_transaction(40)
+    expect(tags).to_have_text(["aborted"] * 2)
+    page.get_by_role("button", name="Save", exact=True).click()
+    expect(page.get_by_text("Saved 2 records. Left out 2 records")).to_be_visible()
+
+
+def added_partition(stage: Stage) -> None:
+    """A live list includes a partition that is added while it is shown."""
+    broker = stage.broker()
+    client = LabelledProducer(broker.bootstrap)
+    first = client.send("grows")
+    client.flush()
+    page = stage.page(f"{broker.link}#/topics/grows")
+    page.wait_for_event("request", lambda request: "wait_ms" in (request.post_data or ""))
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    admin.create_partitions([NewPartitions("grows", 2)])["grows"].result(40)
+    client = LabelledProducer(broker.bootstrap)
+    second = client.send("grows", 1)
+    client.flush()
+    expect_list(page, [second, first])
+
+
+def interrupted_list(stage: Stage) -> None:
+    """A list says when it cannot read, and continues by itself without a gap."""
+    broker = stage.broker()
+    client = LabelledProducer(broker.bootstrap)
+    first = client.send("events")
+    client.flush()
+    page = stage.context().new_page()
+    page.route("**/api/position", lambda route: route.abort(), times=1)
+    page.goto(f"{broker.link}#/topics/events")
+    expect_list(page, [first])
+    page.route("**/api/records", lambda route: route.abort())
+    expect(page.get_by_text("Live is interrupted")).to_be_visible()
+    second = client.send("events")
+    client.flush()
+    page.unroute("**/api/records")
+    expect_list(page, [second, first])
+    expect(page.get_by_text("Live is interrupted")).to_have_count(0)
 
 
 def whole_records(stage: Stage) -> None:
@@ -196,4 +252,4 @@ def fits_a_phone(stage: Stage, page: Page) -> None:
         assert page.evaluate("document.documentElement.scrollWidth") <= 375, path
 
 
-RECORD_FLOWS: list[Callable[[Stage], None]] = [complete_lists, whole_records, share_group]
+RECORD_FLOWS: list[Callable[[Stage], None]] = [complete_lists, live_transactions, added_partition, interrupted_list, whole_records, share_group]

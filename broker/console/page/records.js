@@ -2,6 +2,7 @@
 import { useEffect, useRef, useState } from './vendor/hooks.js';
 import { ask, useAnswer } from './ask.js';
 import { download } from './export.js';
+import { endedRows, isOpen } from './outcomes.js';
 import { change, Done, focused, html, State, Trouble } from './view.js';
 import { Detail, Preview } from './record.js';
 import { bytes, localTime, number, time, zone } from './words.js';
@@ -17,12 +18,13 @@ const PARTS = [['any', 'anywhere'], ['key-is', 'as the key'], ['key', 'in the ke
 
 /**
  * `at` is where reading goes on, and `top` where the newest-first list ends: following continues there, so that nothing lies between.
- * @typedef {{rows: any[], seen: number, bytes: number, at: any, top: any, over: boolean, busy: boolean, all: number, own: number | null, offline: number[], problem?: any}} Found
+ * @typedef {{rows: any[], seen: number, bytes: number, at: any, top: any, over: boolean, busy: boolean, all: number, own: number | null, offline: number[], problem?: any, liveError?: string}} Found
  */
 /** @type {Found} */
 const NOTHING = { rows: [], seen: 0, bytes: 0, at: null, top: null, over: false, busy: false, all: 0, own: null, offline: [] };
 
 const id = (/** @type {any} */ of) => `${of.partition}:${of.offset}`;
+const rest = (/** @type {number} */ ms) => new Promise((done) => setTimeout(done, ms));
 
 /** @param {any} params @returns {any} what the broker calls the beginning; null while it is not said yet */
 function beginning({ from = 'end', at = '' }) {
@@ -98,7 +100,6 @@ async function follow({ topic, params, get, update, signal }) {
   const what = { text: find, in: part };
   const begin = async () => (await ask('position', { topic, from: 'now', partitions: partition === '' ? [] : [Number(partition)], find: what, everywhere: true }, signal)).at;
   const seen = () => new Promise((done) => document.addEventListener('visibilitychange', done, { once: true }));
-  const rest = (/** @type {number} */ ms) => new Promise((done) => setTimeout(done, ms));
   let at = null;
   while (!signal.aborted) {
     try {
@@ -115,15 +116,31 @@ async function follow({ topic, params, get, update, signal }) {
         await rest(500);
         return !signal.aborted;
       }
-      update({ top: at, ...(answer.records.length > 0 && withNewer(get(), answer.records)) });
+      update({ top: at, liveError: undefined, ...(answer.records.length > 0 && withNewer(get(), answer.records)) });
       // With many pages open the broker does not wait: then this one does.
       if (!answer.records.length && Date.now() - asked < 500) await rest(1500);
-    } catch {
+    } catch (problem) {
+      update({ liveError: problem.message });
       at = null;
       await rest(2000);
     }
   }
   return false;
+}
+
+/**
+ * Replaces the rows of open transactions once these have ended.
+ * @param {{topic: string, params: any, get: () => Found, update: (changes: Partial<Found>) => void, signal: AbortSignal}} run
+ */
+async function watchTransactions({ topic, params, get, update, signal }) {
+  const { find = '', in: part = 'any' } = params;
+  while (!signal.aborted) {
+    await rest(1000);
+    // After a failure the rows stay marked as open until the next attempt.
+    const rows = document.hidden ? [] : await endedRows(topic, get().rows, { text: find, in: part }, signal).catch(() => []);
+    const ended = new Map(rows.map((row) => [id(row), row]));
+    if (ended.size) update({ rows: get().rows.map((row) => ended.get(id(row)) ?? row) });
+  }
 }
 
 /** @param {{params: any, topic: any}} props */
@@ -168,11 +185,12 @@ function Progress({ found, find, note, stop, more }) {
 
 /**
  * The list for the page's address, and its controls.
- * @param {string} topic @param {any} params @returns {{found: Found, note: string, more: () => void, stop: () => void}}
+ * @param {string} topic @param {number} partitions @param {any} params @returns {{found: Found, note: string, more: () => void, stop: () => void}}
  */
-function useList(topic, params) {
+function useList(topic, partitions, params) {
   const { from = 'end', at = '', find = '', in: part = 'any', partition = '', live = '1', open = '', everywhere = '' } = params;
-  const query = [from, at, find, part, partition, everywhere].join('\n');
+  // The list starts again when partitions are added, or it would lack their records.
+  const query = [from, at, find, part, partition, everywhere, partitions].join('\n');
   const [found, set] = useState(NOTHING);
   // The query for which records came faster than they can be followed, and how often.
   const [overflow, setOverflow] = useState({ query: '', times: 0 });
@@ -199,6 +217,12 @@ function useList(topic, params) {
     if (beginning(params)) more();
     return () => reading.current.abort();
   }, [query]);
+  // The first read is retried while the broker restarts or a leader changes. Later ones have "Show more".
+  useEffect(() => {
+    const retries = !last.current.rows.length && /NO_ANSWER|LEADER|NOT_AVAILABLE/.test(found.problem?.code ?? '');
+    const timer = retries ? setTimeout(more, 2000) : 0;
+    return () => clearTimeout(timer);
+  }, [query, found.problem]);
   const isLive = from === 'end' && live === '1';
   // New rows would push an opened record off the screen.
   const isPaused = isLive && found.rows.some((row) => id(row) === open);
@@ -215,6 +239,12 @@ function useList(topic, params) {
     });
     return () => control.abort();
   }, [query, follows, overflow]);
+  const hasOpen = found.rows.some(isOpen);
+  useEffect(() => {
+    const control = new AbortController();
+    if (hasOpen) watchTransactions(run(control.signal));
+    return () => control.abort();
+  }, [query, hasOpen]);
   const stop = () => {
     reading.current.abort();
     last.current = { ...last.current, busy: false };
@@ -228,7 +258,7 @@ function useList(topic, params) {
 export function Records({ topic, params, may }) {
   const { from = 'end', find = '', live = '1', open = '', utc = '' } = params;
   const name = topic.name;
-  const { found, note, more, stop } = useList(name, params);
+  const { found, note, more, stop } = useList(name, topic.partitions, params);
   const [saving, setSaving] = useState(/** @type {{busy?: boolean, said?: string, problem?: any}} */ ({}));
   useEffect(() => setSaving({}), [from, find]);
   const keep = () => {
@@ -242,6 +272,7 @@ export function Records({ topic, params, may }) {
       <button type="button" disabled=${!found.rows.length || saving.busy} onClick=${keep}>Save</button></span></div>
     <${Trouble} problem=${found.problem ?? saving.problem} /><${Done} says=${saving.said} />
     ${beginning(params) && html`<${Progress} found=${found} find=${find} note=${note} stop=${stop} more=${more} />`}
+    ${follows && found.liveError && html`<p role="status"><${State} kind="warn">Live is interrupted: ${found.liveError}</${State}></p>`}
     ${found.rows.length > 0 && html`<table class="records"><thead><tr><th scope="col" class="time">Time <button type="button" class="quiet" title="Switch between local time and UTC" onClick=${() => change({ utc: isUtc ? '' : '1' })}>${zone(isUtc)}</button></th>
         <th scope="col" class="place"><span class="more">Partition, </span>Offset</th><th scope="col" class="key">Key</th><th scope="col">Value</th></tr></thead>
       <tbody>${found.rows.map((of) => html`<${Row} key=${id(of)} of=${of} topic=${name} utc=${isUtc} may=${may} open=${open === id(of)} />`)}</tbody></table>`}
