@@ -46,7 +46,12 @@ pub(crate) struct Needle {
     /// The case-folded text. A search without capital letters ignores case; any other is exact.
     folded: Option<Finder<'static>>,
     is_ascii: bool,
+    /// Whether JSON may have the text in an escaped form.
+    may_be_escaped: bool,
 }
+
+/// The printable ASCII characters that JSON libraries escape, such as those of Go, PHP and .NET, and Gson.
+const ESCAPED_ASCII: [char; 10] = ['"', '\\', '/', '<', '>', '&', '\'', '=', '+', '`'];
 
 /// The bytes of pairs of hexadecimal digits.
 pub(crate) fn decode_hex(digits: &str) -> Option<Vec<u8>> {
@@ -82,17 +87,20 @@ fn fold_case(bytes: &[u8]) -> Vec<u8> {
     folded
 }
 
-/// Decodes JSON's `\uXXXX`, which many libraries write for every letter outside ASCII; `None` without any.
+/// Decodes JSON's `\uXXXX` and its escaped quotes, slashes and backslashes; `None` without a backslash.
 fn unescape_json(mut bytes: &[u8]) -> Option<Vec<u8>> {
     let unit = |bytes: &[u8]| {
         let digits = str::from_utf8(bytes.strip_prefix(b"\\u")?.get(..4)?).ok()?;
         u16::from_str_radix(digits, 16).ok()
     };
-    memchr::memmem::find(bytes, b"\\u")?;
+    memchr::memchr(b'\\', bytes)?;
     let mut plain = Vec::with_capacity(bytes.len());
     while let Some((first, rest)) = bytes.split_first() {
         let units: Vec<u16> = bytes.chunks(6).map_while(unit).collect();
-        if units.is_empty() {
+        if let [b'\\', escaped @ (b'"' | b'/' | b'\\'), after @ ..] = bytes {
+            plain.push(*escaped);
+            bytes = after;
+        } else if units.is_empty() {
             plain.push(*first);
             bytes = rest;
         } else {
@@ -114,6 +122,7 @@ impl Needle {
             bytes: hex_bytes(&find.text).map(|bytes| finder(&bytes)),
             folded: ignores_case.then(|| finder(&fold_case(find.text.as_bytes()))),
             is_ascii: find.text.is_ascii(),
+            may_be_escaped: !find.text.is_ascii() || find.text.contains(ESCAPED_ASCII),
         })
     }
 
@@ -141,7 +150,8 @@ impl Needle {
     fn has(&self, bytes: &[u8]) -> bool {
         self.has_text(bytes)
             || self.bytes.as_ref().is_some_and(|finder| finder.find(bytes).is_some())
-            || !self.is_ascii && unescape_json(bytes).is_some_and(|plain| self.has_text(&plain))
+            || self.may_be_escaped
+                && unescape_json(bytes).is_some_and(|plain| self.has_text(&plain))
     }
 
     fn has_text(&self, bytes: &[u8]) -> bool {
@@ -216,6 +226,11 @@ mod tests {
             ("müller", br#"{"name":"M\u00dcLLER\u"}"#, true),
             ("🙂", br#""\ud83d\ude42""#, true),
             ("müller", br#""M\u00f6ller""#, false),
+            ("AT&T", br#""AT\u0026T""#, true),
+            ("/orders/7", br#""\/orders\/7""#, true),
+            (r#""id":7"#, br#""{\"id\":7}""#, true),
+            (r"C:\temp", br#""C:\\temp""#, true),
+            ("&", br#""\\u0026""#, false),
         ] {
             let needle = Needle::new(&Find { text: text.to_owned(), part: Part::Any }).unwrap();
             assert_eq!(needle.has(stored), expected, "{text}");
