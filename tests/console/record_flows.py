@@ -119,6 +119,24 @@ def interrupted_list(stage: Stage) -> None:
     expect(page.get_by_text("Live is interrupted")).to_have_count(0)
 
 
+def offline_partition(stage: Stage) -> None:
+    """A partition without a leader is named, and records of the others can still be sent again."""
+    broker = stage.broker(brokers=3, control=True)
+    broker.control("topic", name="single", partitions=3, replicas=1)
+    client = LabelledProducer(broker.bootstrap)
+    for partition in range(3):
+        client.send("single", partition)
+    client.flush()
+    broker.control("broker", broker=3, act="kill")
+    (offline,) = until("an offline partition", lambda: broker.ask("position", {"topic": "single"})[1].get("offline"), 60)
+    for partition in range(3):
+        _, response = broker.ask("change/produce", {"topic": "single", "again": [partition, "0"]})
+        if partition == offline:
+            assert f"partition {offline} has no leader" in response["error"]["message"], response
+        else:
+            assert response == {"partition": partition, "offset": "1"}, response
+
+
 def whole_records(stage: Stage) -> None:
     """All of a record can be read, copied, saved and restored; a copy stays in its partition."""
     broker = stage.broker(f"log.message.timestamp.after.max.ms={2**63 - 1}", "num.partitions=2")
@@ -252,4 +270,6 @@ def fits_a_phone(stage: Stage, page: Page) -> None:
         assert page.evaluate("document.documentElement.scrollWidth") <= 375, path
 
 
-RECORD_FLOWS: list[Callable[[Stage], None]] = [complete_lists, live_transactions, added_partition, interrupted_list, whole_records, share_group]
+RECORD_FLOWS: list[Callable[[Stage], None]] = [
+    complete_lists, live_transactions, added_partition, interrupted_list, offline_partition, whole_records, share_group,
+]

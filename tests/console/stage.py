@@ -81,6 +81,11 @@ class Broker:
         except urllib.error.HTTPError as refused:
             return refused.code, json.loads(refused.read() or b"{}")
 
+    def control(self, control: str, **parameters: object) -> None:
+        """Calls a control of the test kit."""
+        request = urllib.request.Request(f"{self.ready['control']}/{control}", json.dumps(parameters).encode(), {"Content-Type": "application/json"})
+        urllib.request.urlopen(request, timeout=60).close()
+
     def stop(self) -> None:
         self.process.terminate()
         try:
@@ -118,10 +123,11 @@ class Stage:
         self.playwright.stop()
         self.folder.cleanup()
 
-    def broker(self, *settings: str, brokers: int = 1) -> Broker:
+    def broker(self, *settings: str, brokers: int = 1, control: bool = False) -> Broker:
         """Starts one on free ports, or a cluster in one process."""
         words = [self.ottla, "dev", "--port", "0", "--print", "json", "--exit-with-parent", "--log", "error"]
         words += ["--brokers", str(brokers)] if brokers > 1 else []
+        words += ["--control"] if control else []
         words += [word for setting in settings for word in ("--set", setting)]
         return self.started(subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
 

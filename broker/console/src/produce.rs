@@ -103,12 +103,13 @@ pub(crate) async fn send(asking: &Asking, wanted: Wanted) -> Result<Value, Probl
             share: None,
         },
     };
-    let leaders = leaders(asking, name).await?;
-    let count = i32::try_from(leaders.len()).unwrap_or(1);
-    let now = asking.user.clock().now();
     // Clients hash keys differently. Only the original partition keeps a copy in order with its key.
     let original = wanted.again.map(|(partition, _)| partition);
-    let partition = wanted.partition.or(original).unwrap_or_else(|| match &record.key {
+    let chosen = wanted.partition.or(original);
+    let leaders = leaders(asking, name, chosen).await?;
+    let count = i32::try_from(leaders.len()).unwrap_or(1);
+    let now = asking.user.clock().now();
+    let partition = chosen.unwrap_or_else(|| match &record.key {
         Some(key) => partition_of(key, count),
         None => i32::try_from(now.wall.get().rem_euclid(i64::from(count))).unwrap_or(0),
     });
@@ -141,21 +142,29 @@ pub(crate) async fn send(asking: &Asking, wanted: Wanted) -> Result<Value, Probl
     Ok(json!({ "partition": partition, "offset": stored.base_offset.to_string() }))
 }
 
-/// Index and leader of each partition, once there is one; makes the topic where clients may do that.
-async fn leaders(asking: &Asking, name: &str) -> Result<Vec<(i32, i32)>, Problem> {
+/// Index and leader of each partition, once the `chosen` one has a leader, or all if none is chosen. Creates
+/// the topic where clients may do that.
+async fn leaders(
+    asking: &Asking,
+    name: &str,
+    chosen: Option<i32>,
+) -> Result<Vec<(i32, i32)>, Problem> {
     let topic = MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
     let request = MetadataRequest::default()
         .with_topics(Some(vec![topic]))
         .with_allow_auto_topic_creation(true);
     let clock = asking.user.clock();
-    let mut last = Problem::silent(format!("{name} has no leader"));
+    let mut last = Problem::silent(format!("a partition of {name} has no leader"));
     for _ in 0..LEADER_TRIES {
         let answer = asking.user.ask(12, &request).await?;
         let found = answer.topics.into_iter().next();
         let found = found.ok_or_else(|| Problem::absent(format!("there is no topic {name}")))?;
         let led: Vec<_> =
             found.partitions.iter().map(|of| (of.partition_index, of.leader_id.0)).collect();
-        if found.error_code == 0 && !led.is_empty() && led.iter().all(|(_, leader)| *leader >= 0) {
+        let is_ready = led
+            .iter()
+            .all(|(index, leader)| *leader >= 0 || chosen.is_some_and(|only| only != *index));
+        if found.error_code == 0 && !led.is_empty() && is_ready {
             return Ok(led);
         }
         let code = ErrorCode::from_code(found.error_code);

@@ -125,6 +125,9 @@ pub(crate) async fn fetch_at(
     let sample = asking.sample().await?;
     let (_, topic) = sample.topic(name)?;
     let leader = topic.partition(partition).map_or(-1, |of| of.leader);
+    if leader < 0 {
+        return Err(Problem::silent(format!("partition {partition} has no leader now")));
+    }
     let wanted = FetchPartition::default()
         .with_partition(partition)
         .with_fetch_offset(offset)
