@@ -48,3 +48,8 @@ def test_a_time_needs_a_unit(ottla: Broker, number: Any) -> None:
         ottla.seen("Produce", wait=1, within=number)
     with pytest.raises(TypeError, match="span"):
         ottla.later(number, topic="orders")
+
+
+def test_zero_needs_no_unit(ottla: Broker) -> None:
+    zero: Any = 0
+    assert ottla.seen("Produce", within=zero) == []

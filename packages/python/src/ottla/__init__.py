@@ -248,7 +248,7 @@ class Broker:
 
     def _ask(self, control: str, **parameters: object) -> Any:
         for name in ("delay", "within", "span"):
-            if isinstance(value := parameters.get(name), (int, float)):
+            if isinstance(value := parameters.get(name), (int, float)) and value != 0:
                 raise TypeError(f'{name}={value} has no unit: write "{value}s", "{value}ms" or a timedelta')
         assert self._control.hostname is not None
         connection = HTTPConnection(self._control.hostname, self._control.port)
