@@ -130,12 +130,7 @@ pub(crate) fn environment() -> Vec<(String, String)> {
         .collect()
 }
 
-fn serve_until_stopped(
-    configured: Vec<Configured>,
-    common: &CommonArgs,
-    mode: Mode,
-    began: Instant,
-) -> Result<Exit, Vec<Failure>> {
+fn log_notes(configured: &[Configured], mode: Mode) {
     for note in configured.iter().flat_map(|configured| &configured.notes) {
         match mode {
             // There are few, each for something that was just typed.
@@ -146,6 +141,15 @@ fn serve_until_stopped(
     for warning in configured.first().map(|first| first.loaded.warnings()).unwrap_or_default() {
         tracing::warn!("{warning}");
     }
+}
+
+fn serve_until_stopped(
+    configured: Vec<Configured>,
+    common: &CommonArgs,
+    mode: Mode,
+    began: Instant,
+) -> Result<Exit, Vec<Failure>> {
+    log_notes(&configured, mode);
     lifetime::raise_file_limit();
     // Where there is one core, too, another thread serves clients while a disk keeps the first.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);

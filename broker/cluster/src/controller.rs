@@ -184,16 +184,7 @@ impl ControllerService {
                 OrderAnswer::ProducerIds { first: block.first.get(), count: block.size }
             }
             Order::Reassigned { topic, partition, partition_epoch } => {
-                let image = self.metadata.image();
-                if let Some(topic) = image.topic(&topic) {
-                    let (topic_id, partition) = (topic.id, PartitionId(partition));
-                    let command = CompleteReassignment { topic_id, partition, partition_epoch };
-                    let complete = self.metadata.submit(command).await?;
-                    if complete {
-                        tracing::info!(topic = %topic.name, %partition, "partition reassignment completed");
-                    }
-                }
-                OrderAnswer::Accepted
+                self.complete_reassignment(&topic, PartitionId(partition), partition_epoch).await?
             }
             Order::ForgetTiers { topics } => {
                 let topics = topics.into_iter().map(Uuid::from_u128).collect();
@@ -237,6 +228,21 @@ impl ControllerService {
             }
         };
         Ok(Done { offset: self.metadata.image().end().0, answer })
+    }
+
+    async fn complete_reassignment(
+        &self,
+        topic: &str,
+        partition: PartitionId,
+        partition_epoch: i32,
+    ) -> Result<OrderAnswer, ErrorCode> {
+        if let Some(topic_id) = self.metadata.image().topic(topic).map(|topic| topic.id) {
+            let command = CompleteReassignment { topic_id, partition, partition_epoch };
+            if self.metadata.submit(command).await? {
+                tracing::info!(%topic, %partition, "partition reassignment completed");
+            }
+        }
+        Ok(OrderAnswer::Accepted)
     }
 
     async fn register(&self, record: BrokerRecord) -> Result<OrderAnswer, ErrorCode> {

@@ -217,8 +217,8 @@ fn sums(offsets: &GroupOffsets, ages: &BTreeMap<Partition, i64>, by: By) -> Vec<
         match same {
             Some(known) => {
                 known.lag = known.lag.zip(item.lag).map(|(sum, lag)| sum + lag);
-                known.max_lag = known.lag.and(known.max_lag.max(item.max_lag));
-                known.behind_ms = known.lag.and(known.behind_ms.max(item.behind_ms));
+                known.max_lag = known.lag.and_then(|_| known.max_lag.max(item.max_lag));
+                known.behind_ms = known.lag.and_then(|_| known.behind_ms.max(item.behind_ms));
             }
             None => items.push(item),
         }

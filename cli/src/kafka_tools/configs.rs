@@ -1,4 +1,4 @@
-//! `kafka-configs`: the configs of topics, brokers, loggers and groups; SCRAM credentials and quotas (`clients`).
+//! `kafka-configs`: topic, broker, logger and group configs; SCRAM credentials and quotas (`clients`).
 
 mod clients;
 

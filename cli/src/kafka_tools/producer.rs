@@ -89,7 +89,7 @@ pub(super) async fn run(options: &Options) -> Outcome {
     let was_interrupted = copied == Err(ToolError::Interrupted);
     let finishing = Box::pin(producer.finish());
     tokio::select! {
-        (_, finished) = finishing => copied.and(finished.map_err(ToolError::failed)),
+        (_, finished) = finishing => copied.and_then(|()| finished.map_err(ToolError::failed)),
         () = interruption() => Err(ToolError::Interrupted),
         () = tokio::time::sleep(FINISH_TIMEOUT), if was_interrupted => Err(ToolError::Interrupted),
     }

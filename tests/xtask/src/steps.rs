@@ -179,6 +179,7 @@ pub(crate) fn run_recorded(mut command: Command, log: &Path) -> Result<()> {
         std::io::stderr().write_all(&bytes)?;
         match ended {
             Some(status) => break status,
+            // Paces a poll of the command's output.
             None => std::thread::sleep(Duration::from_millis(100)),
         }
     };

@@ -96,10 +96,10 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "lint",
-        about: "linters and type checkers of the other languages",
+        about: "linters and type checkers of Python, JavaScript and shell",
         suite: Suite::Quick,
         tools: &[PYTHON, NPM],
-        action: Action::Script("tests/lint/run", Broker::None),
+        action: Action::Script("tests/lint/run ruff mypy eslint tsc shellcheck", Broker::None),
     },
     Step {
         name: "clippy",
@@ -140,6 +140,13 @@ pub(super) const STEPS: &[Step] = &[
         suite: Suite::Quick,
         tools: &[],
         action: Action::Simulation { short: true },
+    },
+    Step {
+        name: "lint-go-java",
+        about: "go vet and javac's lints",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/lint/run vet javac", Broker::None),
     },
     Step {
         name: "rustdoc",
