@@ -139,8 +139,8 @@ impl Upload {
             self.begun = None;
             return done;
         }
-        // A part that is still on its way would stay there.
-        self.sending.shutdown().await;
+        // The server may store a cancelled part after the abort, and then keeps it: wait for each response.
+        while self.sending.join_next().await.is_some() {}
         if let Some(upload) = self.begun.take() {
             give_up(upload).await;
         }
@@ -238,5 +238,55 @@ mod tests {
         const TIB: u64 = 1 << 40;
         assert_eq!(part_bytes(1 << 30), 8 << 20);
         assert!(TIB.div_ceil(part_bytes(TIB) as u64) <= PARTS_MAX);
+    }
+
+    /// Records the order in which its requests finish.
+    #[derive(Debug)]
+    struct MockUpload(Arc<parking_lot::Mutex<Vec<&'static str>>>);
+
+    #[async_trait]
+    impl MultipartUpload for MockUpload {
+        fn put_part(&mut self, _: PutPayload) -> object_store::UploadPart {
+            let finished = Arc::clone(&self.0);
+            Box::pin(async move {
+                tokio::task::yield_now().await;
+                finished.lock().push("part");
+                Ok(())
+            })
+        }
+
+        async fn complete(&mut self) -> object_store::Result<object_store::PutResult> {
+            panic!("a truncated object must not be completed")
+        }
+
+        async fn abort(&mut self) -> object_store::Result<()> {
+            self.0.lock().push("abort");
+            Ok(())
+        }
+    }
+
+    /// Ends before the length that it announces.
+    struct Truncated(Option<Bytes>);
+
+    #[async_trait]
+    impl Parts for Truncated {
+        async fn next(&mut self) -> io::Result<Option<Bytes>> {
+            Ok(self.0.take())
+        }
+
+        fn bytes(&self) -> u64 {
+            100
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failed_upload_is_aborted_after_its_parts_have_finished() {
+        let finished = Arc::new(parking_lot::Mutex::new(Vec::new()));
+        let permits = Arc::new(Semaphore::new(PARTS_AT_ONCE));
+        let upload = Upload::new(Box::new(MockUpload(Arc::clone(&finished))), &permits);
+        let mut source = Truncated(Some(Bytes::from_static(b"1234")));
+        let result = upload.run(&mut Cut::new("a", &mut source), 2).await;
+        assert!(matches!(result, Err(Failure::Here(_))));
+        assert_eq!(*finished.lock(), ["part", "part", "abort"]);
     }
 }
