@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use self::plugin::CacheOfPlugin;
 use crate::error::ConfigError;
-use crate::secret::Secret;
+use crate::secret::{Secret, has_user_info};
 use crate::typed::Typed;
 use crate::units::ByteSize;
 
@@ -154,23 +154,6 @@ impl RemoteConfig {
     pub const fn is_enabled(&self) -> bool {
         self.store.is_some()
     }
-}
-
-/// Whether a store's address, or an endpoint, has a `USER:PASSWORD@` before a host. A secret key may contain
-/// `/`, so every `@` in an endpoint counts.
-#[must_use]
-pub fn has_user_info(address: &str) -> bool {
-    let (place, options) = address.split_once('?').unwrap_or((address, ""));
-    let (scheme, rest) = place.split_once("://").unwrap_or(("", place));
-    let in_place = match (scheme, rest.split_once('@')) {
-        (_, None) | ("file", _) => false,
-        ("http" | "https", _) => true,
-        // A prefix may contain `@`, but no bucket contains `:`.
-        (_, Some((before, _))) => {
-            before.split_once('/').is_none_or(|(bucket, _)| bucket.contains(':'))
-        }
-    };
-    in_place || options.contains('@')
 }
 
 impl StoreConfig {

@@ -57,7 +57,29 @@ pub fn is_sensitive(name: &str) -> bool {
 /// The value of a key that is not sensitive, without the credentials that a URL may contain.
 #[must_use]
 pub fn redacted(name: &str, text: &str) -> String {
-    if name.ends_with(".url") { redacted_url(text) } else { text.to_owned() }
+    match name {
+        // A start refuses a password here, but only while tiered storage is enabled.
+        "ottla.remote.store" if has_user_info(text) => HIDDEN.to_owned(),
+        _ if name.ends_with(".url") => redacted_url(text),
+        _ => text.to_owned(),
+    }
+}
+
+/// Whether a store's address, or an endpoint, has a `USER:PASSWORD@` before a host. A secret key may contain
+/// `/`, so every `@` in an endpoint counts.
+#[must_use]
+pub fn has_user_info(address: &str) -> bool {
+    let (place, options) = address.split_once('?').unwrap_or((address, ""));
+    let (scheme, rest) = place.split_once("://").unwrap_or(("", place));
+    let in_place = match (scheme, rest.split_once('@')) {
+        (_, None) | ("file", _) => false,
+        ("http" | "https", _) => true,
+        // A prefix may contain `@`, but no bucket contains `:`.
+        (_, Some((before, _))) => {
+            before.split_once('/').is_none_or(|(bucket, _)| bucket.contains(':'))
+        }
+    };
+    in_place || options.contains('@')
 }
 
 /// Hides the user information of a URL, and the query parameters that look like credentials.
@@ -112,5 +134,14 @@ mod tests {
             assert!(!text.contains("geheim"), "{text}");
         }
         assert!(format!("{layers:?}").contains("\"num.partitions\": \"7\""));
+    }
+
+    #[test]
+    fn a_store_address_is_hidden_only_if_it_has_a_password() {
+        for address in ["s3://key:geheim@b", "s3://b?endpoint=http://key:geheim@host"] {
+            assert_eq!(redacted("ottla.remote.store", address), HIDDEN);
+        }
+        let plain = "s3://b/team@site?region=eu-west-1";
+        assert_eq!(redacted("ottla.remote.store", plain), plain);
     }
 }

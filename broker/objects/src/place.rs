@@ -80,7 +80,7 @@ impl Address {
                 if !value.starts_with("https://") && !value.starts_with("http://") {
                     return Err(wrong("endpoint begins with https:// or http://"));
                 }
-                if ottla_config::remote::has_user_info(value) {
+                if ottla_config::secret::has_user_info(value) {
                     return Err(wrong("endpoint must not hold a user name or a password"));
                 }
                 self.endpoint = Some(value.trim_end_matches('/').to_owned());

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use clap::Args;
 use ottla_config::catalog;
 use ottla_config::key::Scope;
-use ottla_config::remote::has_user_info;
 use ottla_config::secret::{is_sensitive, redacted};
 use serde::Serialize;
 
@@ -115,7 +114,5 @@ pub(super) fn check(args: &CheckArgs) -> Report {
 }
 
 fn hidden(name: &str, value: &str) -> String {
-    // A start refuses such an address, but this command shows what it is given.
-    let has_password = name == "ottla.remote.store" && has_user_info(value);
-    if has_password || is_sensitive(name) { SECRET.to_owned() } else { redacted(name, value) }
+    if is_sensitive(name) { SECRET.to_owned() } else { redacted(name, value) }
 }
