@@ -42,6 +42,12 @@ impl Left {
         }
     }
 
+    /// Whether no offset beyond the recorded ends was used. Only a single broker that shut down cleanly has
+    /// recorded them exactly, and a successor may have accepted records before its own first backup.
+    pub(crate) fn has_exact_ends(&self) -> bool {
+        self.alive.is_none() && self.nodes.len() == 1 && self.successor.is_none()
+    }
+
     /// The backups taken at `as_of` or before, newest first.
     pub(crate) fn backups_until(
         &self,
@@ -195,5 +201,15 @@ mod tests {
         assert!(matches!(chosen(&two, None), Err(Refusal::Several(_))));
         assert_eq!(chosen(&two, Some("b")), ok("b"));
         assert!(matches!(chosen(&two, Some("c")), Err(Refusal::Unknown { .. })));
+    }
+
+    #[test]
+    fn the_ends_of_a_clean_shutdown_are_exact_until_there_is_a_successor() {
+        let node = Found { name: String::new(), bytes: 1, written: Timestamp(1) };
+        for (successor, is_exact) in [(None, true), (Some("b"), false)] {
+            let mut stopped = left(1, successor);
+            stopped.add(Place::Node(NodeId(1)), node.clone());
+            assert_eq!(stopped.has_exact_ends(), is_exact);
+        }
     }
 }

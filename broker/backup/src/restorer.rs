@@ -227,8 +227,7 @@ impl Restorer {
         self.step(format!("reads the backup of cluster {cluster}"), 0);
         let store = &*self.means.store;
         let mut lost = Lost::default();
-        // Only a single broker that shut down cleanly has recorded exactly where its partitions end.
-        let is_exact = left.alive.is_none() && left.nodes.len() == 1;
+        let is_exact = left.has_exact_ends();
         lost.gap = if is_exact { Gap::WhereRecordsAreLost } else { Gap::Of(OFFSET_GAP) };
         if let Some(backup) = self.newest(left, as_of, &mut lost.notes).await? {
             lost.cluster = Some(backup.image.cluster_id().to_owned());
