@@ -22,7 +22,7 @@ use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::Stopping;
-use ottla_protocol::model::{MonoTime, NodeId, Now, Offset, PartitionId};
+use ottla_protocol::model::{MonoTime, NodeId, Now, Offset, PartitionId, Uuid};
 use ottla_tiering::Tiering;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -31,6 +31,7 @@ use crate::marker::{self, Marker};
 use crate::node::{Committed, End, Known, Reader};
 use crate::packed;
 use crate::places::{self, Place};
+use crate::plan::is_tiered;
 use crate::renewal::{self, Renewal};
 use crate::speaker::{self, LISTEN_EVERY, Listener};
 use crate::status::Status;
@@ -125,6 +126,19 @@ struct Done {
     node_due: MonoTime,
     /// The partitions of groups' offsets that this broker had then.
     coordinates: BTreeSet<PartitionId>,
+    /// The tiered topics at the last look.
+    tiered: BTreeSet<Uuid>,
+}
+
+impl Done {
+    /// Brings the backup of offsets forward when a tiered topic appears. A restored one comes with offsets of
+    /// groups, and the next restore looks for them in this cluster's backup only.
+    fn note_tiered(&mut self, tiered: BTreeSet<Uuid>, now: MonoTime) {
+        if !tiered.is_subset(&self.tiered) {
+            self.node_due = self.node_due.min(now.plus(SETTLED_AFTER));
+        }
+        self.tiered = tiered;
+    }
 }
 
 impl Written {
@@ -297,6 +311,7 @@ impl Keeper {
             done.node_due = done.node_due.min(now.mono.plus(SETTLED_AFTER));
         }
         done.coordinates = coordinates;
+        done.note_tiered(tiered_topics(&image), now.mono);
         if now.mono >= done.node_due {
             // Right after the start it may not have read its groups yet.
             let before = match done.node.at {
@@ -426,6 +441,10 @@ fn coordinated(image: &MetadataImage, me: NodeId) -> BTreeSet<PartitionId> {
     led.map(|(partition, _)| partition).collect()
 }
 
+fn tiered_topics(image: &MetadataImage) -> BTreeSet<Uuid> {
+    image.topics().filter(|topic| is_tiered(image, topic)).map(|topic| topic.id).collect()
+}
+
 /// Adds what this broker knows of its groups and of the partitions that it leads.
 fn add(known: &mut Known, groups: &GroupService, topics: &Topics) {
     for kept in groups.kept_offsets() {
@@ -475,5 +494,16 @@ mod tests {
         assert!(first.next(b"head 2\nbody", at(600)).is_none());
         assert!(first.next(b"head 2\nbody!", at(600)).is_some());
         assert!(first.next(b"head 3\nbody", at(3_600)).is_some());
+    }
+
+    #[test]
+    fn offsets_are_backed_up_soon_after_a_topic_is_restored() {
+        let (now, mut done) = (MonoTime::default(), Done::default());
+        // The second time the topic is not new.
+        for due_after in [SETTLED_AFTER, OFFSETS_EVERY] {
+            done.node_due = now.plus(OFFSETS_EVERY);
+            done.note_tiered(BTreeSet::from([Uuid::from_u128(7)]), now);
+            assert_eq!(done.node_due, now.plus(due_after));
+        }
     }
 }
