@@ -17,6 +17,7 @@ use crate::cluster::Cluster;
 use crate::cluster::leaders::Leaders;
 use crate::cluster::orders::Orders;
 use crate::cluster::producer_ids::ProducerIds;
+use crate::cluster::readiness::CatchUp;
 use crate::cluster::voters::Voters;
 use crate::coordinators::groups::GroupService;
 use crate::coordinators::shares::ShareStateService;
@@ -72,6 +73,7 @@ pub(crate) struct Services {
     /// Set where there are other brokers.
     pub cluster: Option<Arc<Cluster>>,
     pub leaders: Arc<Leaders>,
+    pub(crate) catch_up: CatchUp,
     pub orders: Arc<Orders>,
     pub voters: Voters,
     pub groups: Arc<GroupService>,
@@ -134,6 +136,8 @@ impl Services {
             ("log recovery", true),
             ("metadata", self.metadata.is_loaded()),
             ("log directories", self.replicas.any_online()),
+            ("connected to the cluster", !self.leaders.is_isolated()),
+            ("replicas in sync", self.catch_up.is_done(&self.leaders)),
             ("not draining", !self.is_draining()),
         ]
     }

@@ -49,6 +49,7 @@ use crate::cluster::groups;
 use crate::cluster::leader_log;
 use crate::cluster::membership::{Membership, MembershipError};
 use crate::cluster::producer_ids::ProducerIds;
+use crate::cluster::readiness::CatchUp;
 use crate::cluster::start::{EnterError, Entry};
 use crate::connections::listener;
 use crate::endpoints::Endpoints;
@@ -587,6 +588,7 @@ fn services(
         shares: Arc::clone(&floors.shares),
         sharing: Arc::clone(&floors.sharing),
         verification: floors.verification(),
+        catch_up: CatchUp::default(),
         producer_ids: ProducerIds::default(),
         second_tier: Arc::clone(&floors.second_tier),
         fetch_sessions: fetch_sessions(of_broker),

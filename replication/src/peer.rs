@@ -27,6 +27,7 @@ mod links;
 pub mod network;
 mod outbound;
 mod raft_codec;
+mod relay;
 mod server;
 pub mod settings;
 mod shared;
@@ -196,6 +197,34 @@ impl Peers {
         link::answer(waiting).await
     }
 
+    /// As [`Self::call`], for a request that may be repeated: it ends early when the peer is down, so that the
+    /// caller can ask the peer's successor.
+    ///
+    /// # Errors
+    /// As [`Self::call`].
+    pub async fn call_unless_down(
+        &self,
+        to: NodeId,
+        kind: ControlKind,
+        body: Bytes,
+        allowed: Duration,
+    ) -> Result<Bytes, PeerError> {
+        let began = self.shared.now();
+        let down = async {
+            loop {
+                tokio::time::sleep(self.shared.settings.heartbeat_every * 2).await;
+                if self.is_down(to) {
+                    return PeerError::Timeout(self.shared.now().since(began));
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = self.call(to, kind, body, allowed) => answer,
+            error = down => Err(error),
+        }
+    }
+
     /// Asks whoever is at `address`, whose node id need not be known.
     ///
     /// # Errors
@@ -272,10 +301,24 @@ impl Peers {
         if node == self.shared.me { Liveness::Alive } else { self.shared.liveness(node) }
     }
 
-    /// For how long nothing has come from a peer.
+    /// For how long a peer has been silent, in either direction.
     #[must_use]
     pub fn silent_for(&self, node: NodeId) -> Duration {
-        self.shared.silent_for(&self.shared.pulse(node))
+        let pulse = self.shared.pulse(node);
+        self.shared.silent_for(&pulse).max(self.shared.unanswered_for(&pulse))
+    }
+
+    /// Whether a peer has been suspected for longer than a short pause explains.
+    #[must_use]
+    pub fn is_down(&self, node: NodeId) -> bool {
+        let (now, after) = (self.shared.now(), self.shared.settings.down_after);
+        matches!(self.liveness(node), Liveness::Suspected { since } if now.since(since) >= after)
+    }
+
+    /// Whether a peer has told all that it leads.
+    #[must_use]
+    pub fn has_told(&self, node: NodeId) -> bool {
+        self.shared.has_told(node)
     }
 
     /// Whether a peer has this log directory, as it says; `None` while it is not connected.

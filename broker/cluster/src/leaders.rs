@@ -67,13 +67,46 @@ impl Leaders {
                 PartitionView { leader: Some(claim.leader), epoch: claim.epoch, isr }
             }
             None => {
-                let last = cluster.peers.leaderships().last_claim(&group);
+                let last = cluster.peers.leaderships().last_known(&group);
                 let held = cluster.groups.get(&group).and_then(|group| group.last_epoch());
                 let brokers = self.image();
                 leaderless(last, held, image, |node| {
                     cluster.hears(node) && is_unfenced(&brokers, node)
                 })
             }
+        }
+    }
+
+    /// Whether this broker has lost contact with most of the brokers that it believes to be running.
+    #[must_use]
+    pub fn is_isolated(&self) -> bool {
+        let Some(cluster) = &self.cluster else { return false };
+        let image = self.image();
+        let running = || image.brokers().filter(|broker| broker.is_active());
+        let lost = running().filter(|broker| cluster.suspects(broker.registration.id));
+        lost.count() * 2 > running().count()
+    }
+
+    /// As [`Self::view`], for a client that looks for a broker to connect to.
+    ///
+    /// An isolated broker cannot learn whom the others have elected. Told that there is no leader, clients would
+    /// keep asking it, so it names the likeliest one, which corrects them if need be. An empty ISR marks the guess.
+    #[must_use]
+    pub fn route(
+        &self,
+        topic: Uuid,
+        partition: PartitionId,
+        image: &PartitionImage,
+    ) -> PartitionView {
+        let view = self.view(topic, partition, image);
+        let is_unknown = |_: &&Cluster| view.leader.is_none() && self.is_isolated();
+        let Some(cluster) = self.cluster().filter(is_unknown) else { return view };
+        let last = cluster.peers.leaderships().last_claim(&GroupId { topic, partition });
+        let brokers = self.image();
+        let is_beyond = |node| cluster.suspects(node) && brokers.is_active(node);
+        match likely_leader(last.map(|claim| claim.leader), &image.replicas, is_beyond) {
+            None => view,
+            leader => PartitionView { leader, isr: Vec::new(), ..view },
         }
     }
 
@@ -103,6 +136,17 @@ impl Leaders {
         let counted = |claim: Option<&Claim>| Some(in_sync_of(claim?, state, &image).count());
         Some(cluster.peers.leaderships().look(&group, counted).unwrap_or(state.isr.len()))
     }
+}
+
+/// The leader among the replicas beyond a network cut, if they are a majority: the last one, or else the first
+/// to stand for election.
+fn likely_leader(
+    last: Option<NodeId>,
+    replicas: &[NodeId],
+    is_beyond: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
+    let is_majority = replicas.iter().filter(|node| is_beyond(**node)).count() * 2 > replicas.len();
+    last.iter().chain(replicas).copied().find(|node| is_majority && is_beyond(*node))
 }
 
 /// A partition that nobody leads, with the epoch of its last leader as far as that is known: clients hold on
@@ -149,6 +193,15 @@ mod tests {
     const ME: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);
     const C: NodeId = NodeId(3);
+
+    #[test]
+    fn a_leader_is_guessed_only_where_a_majority_is_beyond_the_cut() {
+        let [me, b, c] = [1, 2, 3].map(NodeId);
+        let guess = |last, replicas: &[NodeId]| likely_leader(last, replicas, |node| node != me);
+        assert_eq!(guess(Some(c), &[me, b, c]), Some(c));
+        assert_eq!(guess(Some(me), &[me, c, b]), Some(c));
+        assert_eq!(guess(Some(b), &[me, b]), None);
+    }
 
     #[test]
     fn where_nobody_leads_the_dead_are_not_in_sync() {

@@ -30,6 +30,7 @@ pub mod orders;
 pub mod plan;
 pub mod port;
 pub mod producer_ids;
+pub mod readiness;
 pub mod replica_directories;
 pub mod requests;
 mod restored;
@@ -46,7 +47,7 @@ use ottla_coordinator::metadata::PartitionImage;
 use ottla_protocol::model::{LeaderEpoch, NodeId};
 use ottla_replication::leadership::Claim;
 use ottla_replication::liveness::Liveness;
-use ottla_replication::peer::{ControlKind, Peers};
+use ottla_replication::peer::{ControlKind, GroupRpc, Peers};
 use ottla_replication::raft::{Group, GroupId};
 use tokio::sync::watch;
 
@@ -143,14 +144,18 @@ impl Cluster {
         node == self.me || self.peers.liveness(node) == Liveness::Alive
     }
 
+    pub(crate) fn suspects(&self, node: NodeId) -> bool {
+        matches!(self.peers.liveness(node), Liveness::Suspected { .. })
+    }
+
     /// Who leads a partition with several replicas, as far as is known here.
     pub fn leadership(&self, group: &GroupId) -> Option<Claim> {
         let table = self.peers.leaderships();
         let local = self.groups.get(group).map(|group| {
-            let voters = group.membership().voter_ids().map(|replica| replica.node).collect();
+            let voters = if group.is_new() { GroupRpc::voters(&*group) } else { Vec::new() };
             (group.leadership(), voters)
         });
-        let said = (table.leader(group), table.last_claim(group));
+        let said = (table.leader(group), table.last_known(group));
         succession::newest(said, local, self.me, |node| self.hears(node))
     }
 }

@@ -96,7 +96,8 @@ impl Orders {
                     done.unwrap_or(Err(ErrorCode::NotController))
                 }
                 Some(node) if node != cluster.me => {
-                    let called = cluster.peers.call(node, ORDER, body.clone(), CALL_MAX).await;
+                    let called =
+                        cluster.peers.call_unless_down(node, ORDER, body.clone(), CALL_MAX).await;
                     called.map_err(|error| unreached(node, &error)).and_then(|bytes| {
                         serde_json::from_slice(&bytes).map_err(|_| ErrorCode::UnknownServerError)
                     })

@@ -106,7 +106,7 @@ impl BrokerRequests {
             let Some(cluster) = &self.cluster else {
                 return Err(Unanswered::Link { node, reason: PeerError::NoAddress(node) });
             };
-            let called = cluster.peers.call(node, ASK, packed, allowed).await;
+            let called = cluster.peers.call_unless_down(node, ASK, packed, allowed).await;
             called.map_err(|error| of_link(node, name, error))?
         };
         // The frame's length, of which the link has taken care.

@@ -318,7 +318,8 @@ fn of_metadata(answer: MetadataResponse) -> Sample {
             .into_iter()
             .map(|of| Partition {
                 index: of.partition_index,
-                leader: of.leader_id.0,
+                // An isolated broker names a leader without an ISR: that is only its guess.
+                leader: if of.isr_nodes.is_empty() { -1 } else { of.leader_id.0 },
                 replicas: ids(of.replica_nodes),
                 in_sync: ids(of.isr_nodes),
                 start: None,

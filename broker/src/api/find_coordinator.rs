@@ -13,6 +13,7 @@ use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::PartitionId;
 use ottla_protocol::model::parse_kafka_uuid;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
@@ -148,8 +149,8 @@ fn coordinator(ctx: &RequestContext, kind: Kind, key: &str) -> Result<BrokerAddr
     let none = ErrorCode::CoordinatorNotAvailable;
     let image = services.metadata.image();
     let topic = image.topic(kind.topic()).ok_or(none)?;
-    let index = kind.partition_of(services, key);
-    let view = services.leaders.current(topic.id, index).ok_or(none)?;
+    let index = PartitionId(kind.partition_of(services, key));
+    let view = services.leaders.route(topic.id, index, topic.partition(index).ok_or(none)?);
     let leader = view.leader.ok_or(none)?;
     let brokers = endpoints.brokers_for(&ctx.connection, &image);
     brokers.into_iter().find(|broker| broker.id == leader).ok_or(none)

@@ -16,7 +16,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
 
 use super::error::fenced_producer;
-use super::handler::{ApiHandler, Reply, RequestContext};
+use super::handler::{Answer, ApiHandler, Reply, RequestContext};
 use super::wire;
 
 /// A producer id or an epoch that is not there.
@@ -48,11 +48,28 @@ impl ApiHandler for InitProducerId {
         }
         let ctx = ctx.clone();
         Reply::Held(Box::pin(async move {
-            match ctx.services.producer_ids.next(&ctx.services.orders).await {
-                Ok(id) => with_id(&ctx, &request, ProducerId(id)),
-                Err(code) => Reply::message(refused(without_id(code))),
+            tokio::select! {
+                biased;
+                id = ctx.services.producer_ids.next(&ctx.services.orders) => match id {
+                    Ok(id) => with_id(&ctx, &request, ProducerId(id)),
+                    Err(code) => Reply::message(refused(without_id(code))),
+                },
+                // After any error a client asks the same broker again; without its connection it picks another.
+                () = isolated(&ctx) => Reply::Done(Answer::Disconnect(ISOLATED.to_owned())),
             }
         }))
+    }
+}
+
+const ISOLATED: &str = "this broker is cut off from the cluster and has no producer ids left";
+
+/// Completes once this broker is cut off from most others.
+async fn isolated(ctx: &RequestContext) {
+    loop {
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        if ctx.services.leaders.is_isolated() {
+            return;
+        }
     }
 }
 

@@ -204,7 +204,7 @@ fn described(
         .iter()
         .map(|(index, partition)| {
             let nodes = |ids: &[NodeId]| ids.iter().map(|id| BrokerId(id.0)).collect::<Vec<_>>();
-            let now = ctx.services.leaders.view(topic.id, index, partition);
+            let now = ctx.services.leaders.route(topic.id, index, partition);
             let (leader, code) = match now.leader {
                 Some(leader) if !unreachable.contains(&leader) => (leader, ErrorCode::None),
                 Some(_) if ctx.version >= LISTENER_ERROR_FROM => {

@@ -138,7 +138,8 @@ impl PartitionView {
         };
         Self {
             index: partition.partition_index,
-            leader: partition.leader_id.0,
+            // An isolated broker names a leader without an ISR: that is only its guess.
+            leader: if partition.isr_nodes.is_empty() { -1 } else { partition.leader_id.0 },
             leader_epoch: partition.leader_epoch,
             replicas: ids(partition.replica_nodes),
             in_sync: ids(partition.isr_nodes),

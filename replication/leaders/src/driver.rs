@@ -7,7 +7,7 @@
 //! given to the replica that stands first in the order of preference among those that are alive, and to
 //! the next a step later. Elections are safe at any time; being early or late here costs only time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
@@ -46,6 +46,8 @@ pub struct ElectionSettings {
     /// First elections under way at once, to begin with: one more with each that succeeds, and half as many
     /// with one that does not. All at once they would take so long that each fails.
     pub first_at_once: usize,
+    /// Other elections under way at once. A failover then goes as fast as the machines allow.
+    pub at_once: usize,
     /// Elections that are begun in a second, and at once. The rate falls while they fail, down to
     /// `per_second_min`, and rises as they succeed: a cluster that is too busy to elect must not be made
     /// busier by trying.
@@ -73,9 +75,10 @@ impl Default for ElectionSettings {
             retry_max: Duration::from_secs(3),
             first_retry_min: Duration::from_secs(1),
             first_at_once: 16,
-            per_second: 400,
+            at_once: 128,
+            per_second: 10_000,
             per_second_min: 20,
-            burst: 100,
+            burst: 128,
             sweep_every: Duration::from_millis(500),
             restart_min: Duration::from_secs(1),
             restart_max: Duration::from_secs(30),
@@ -134,8 +137,25 @@ struct Attempt {
     tries: u32,
     /// The group is new, and nobody is suspected to be gone.
     first: bool,
-    /// When it stood last.
-    stood: MonoTime,
+}
+
+/// The first elections of new groups, or all others.
+#[derive(Debug, Default)]
+struct Queue {
+    /// By the time of the next attempt.
+    waiting: BTreeSet<(MonoTime, GroupId)>,
+    /// With the time at which each no longer counts.
+    under_way: BTreeMap<GroupId, MonoTime>,
+    at_once: usize,
+}
+
+impl Queue {
+    fn deadline(&self) -> Option<MonoTime> {
+        let (due, _) = self.waiting.first()?;
+        let is_full = self.under_way.len() >= self.at_once;
+        let room = is_full.then(|| self.under_way.values().min()).flatten();
+        Some(*room.map_or(due, |room| room.max(due)))
+    }
 }
 
 /// What is said of a group that has no leader.
@@ -160,8 +180,6 @@ pub struct Vacancy<'a> {
 const LEASE_TRIES: u32 = 2;
 /// For so long a first election counts as under way.
 const FIRST_MAX: Duration = Duration::from_millis(600);
-/// How soon a first election is looked at again that has to wait for others.
-const FIRST_WAIT: Duration = Duration::from_millis(10);
 const FIRST_AT_ONCE: std::ops::RangeInclusive<usize> = 4..=256;
 
 /// Decides when which group stands for election.
@@ -172,27 +190,34 @@ pub struct Elections {
     started: MonoTime,
     attempts: BTreeMap<GroupId, Attempt>,
     pace: Pace,
-    /// As [`ElectionSettings::first_at_once`] by now.
-    first_at_once: usize,
+    first: Queue,
+    later: Queue,
 }
 
 impl Elections {
     #[must_use]
     pub fn new(me: NodeId, settings: ElectionSettings, now: MonoTime) -> Self {
         let pace = Pace::new(settings.per_second, settings.burst, now);
-        let first_at_once = settings.first_at_once;
-        Self { me, settings, started: now, attempts: BTreeMap::new(), pace, first_at_once }
+        let [first, later] = [settings.first_at_once, settings.at_once]
+            .map(|at_once| Queue { at_once, ..Queue::default() });
+        Self { me, settings, started: now, attempts: BTreeMap::new(), pace, first, later }
     }
 
-    /// The group has a leader, or is no longer here.
+    const fn queue(&mut self, first: bool) -> &mut Queue {
+        if first { &mut self.first } else { &mut self.later }
+    }
+
+    /// The group has a leader, cannot elect one, or is no longer here.
     pub fn settled(&mut self, group: &GroupId, now: MonoTime) {
-        let attempt = self.attempts.remove(group);
-        if attempt.is_some_and(|attempt| attempt.tries > 0) {
+        let Some(attempt) = self.attempts.remove(group) else { return };
+        self.queue(attempt.first).waiting.remove(&(attempt.due, *group));
+        let under_way = self.first.under_way.remove(group).max(self.later.under_way.remove(group));
+        if attempt.tries > 0 || under_way.is_some() {
             let rate = self.pace.per_second() * 1.02 + 1.0;
             self.pace.set_per_second(rate.min(self.settings.per_second as f64), now);
         }
-        if attempt.is_some_and(|attempt| attempt.first && attempt.tries > 0) {
-            self.first_at_once = (self.first_at_once + 1).min(*FIRST_AT_ONCE.end());
+        if attempt.first && attempt.tries > 0 {
+            self.first.at_once = (self.first.at_once + 1).min(*FIRST_AT_ONCE.end());
         }
     }
 
@@ -246,67 +271,59 @@ impl Elections {
         if !vacancy.informed {
             due = due.max(self.started.plus(self.settings.start_grace));
         }
-        let stood = MonoTime::default();
-        let attempt = Attempt { cause: vacancy.cause, due, tries: 0, first, stood };
-        self.attempts.insert(vacancy.group, attempt);
+        self.schedule(vacancy.group, Attempt { cause: vacancy.cause, due, tries: 0, first });
+    }
+
+    fn schedule(&mut self, group: GroupId, attempt: Attempt) {
+        if let Some(old) = self.attempts.insert(group, attempt) {
+            self.queue(old.first).waiting.remove(&(old.due, group));
+        }
+        self.queue(attempt.first).waiting.insert((attempt.due, group));
     }
 
     /// When [`Self::due`] may have something next.
     #[must_use]
     pub fn deadline(&self) -> Option<MonoTime> {
-        self.attempts.values().map(|attempt| attempt.due).min()
+        self.first.deadline().into_iter().chain(self.later.deadline()).min()
     }
 
-    /// The groups that stand now, those that waited longest first.
+    /// The groups that stand now: failovers before new groups, and those that waited longest first.
     pub fn due(&mut self, now: MonoTime, mut random: impl FnMut(u64) -> u64) -> Vec<GroupId> {
-        let mut due: Vec<_> = self
-            .attempts
-            .iter()
-            .filter(|(_, attempt)| attempt.due <= now)
-            .map(|(group, attempt)| (attempt.due, *group))
-            .collect();
-        due.sort_unstable();
-        let is_under_way = |attempt: &&Attempt| {
-            attempt.first && attempt.tries > 0 && now.since(attempt.stood) < FIRST_MAX
-        };
-        let mut first = self.attempts.values().filter(is_under_way).count();
         let mut standing = Vec::new();
-        for (_, group) in due {
-            let Some(attempt) = self.attempts.get_mut(&group) else { continue };
-            if attempt.first && first >= self.first_at_once {
-                attempt.due = now.plus(FIRST_WAIT);
-                continue;
+        if self.first.under_way.values().any(|until| *until <= now) {
+            self.first.at_once = (self.first.at_once / 2).max(*FIRST_AT_ONCE.start());
+        }
+        for first in [false, true] {
+            self.queue(first).under_way.retain(|_, until| *until > now);
+            while self.queue(first).deadline().is_some_and(|due| due <= now)
+                && self.pace.try_one(now)
+                && let Some((_, group)) = self.queue(first).waiting.pop_first()
+            {
+                self.begin(group, now, &mut random);
+                standing.push(group);
             }
-            if !self.pace.try_one(now) {
-                break;
-            }
-            if attempt.first {
-                first += 1;
-                if attempt.tries > 0 {
-                    self.first_at_once = (self.first_at_once / 2).max(*FIRST_AT_ONCE.start());
-                }
-            }
-            attempt.stood = now;
-            // The first tries may only have met a lease.
-            if attempt.tries > LEASE_TRIES {
-                let rate = self.pace.per_second() * 0.98;
-                self.pace.set_per_second(rate.max(self.settings.per_second_min as f64), now);
-            }
-            let min = match attempt.first {
-                true => self.settings.first_retry_min,
-                false => self.settings.retry_min,
-            };
-            attempt.due = now.plus(backoff(
-                (min, self.settings.retry_max),
-                // What a lease refused is tried again soon: the first try after its end decides how
-                // long the failover takes.
-                attempt.tries.saturating_sub(LEASE_TRIES),
-                &mut random,
-            ));
-            attempt.tries = attempt.tries.saturating_add(1);
-            standing.push(group);
         }
         standing
+    }
+
+    /// Counts an election as under way, and schedules the next attempt in case it fails.
+    fn begin(&mut self, group: GroupId, now: MonoTime, random: &mut impl FnMut(u64) -> u64) {
+        let Some(&attempt) = self.attempts.get(&group) else { return };
+        // The first tries may only have met a lease.
+        if attempt.tries > LEASE_TRIES {
+            let rate = self.pace.per_second() * 0.98;
+            self.pace.set_per_second(rate.max(self.settings.per_second_min as f64), now);
+        }
+        let (min, takes) = match attempt.first {
+            true => (self.settings.first_retry_min, FIRST_MAX),
+            false => (self.settings.retry_min, self.settings.retry_min),
+        };
+        self.queue(attempt.first).under_way.insert(group, now.plus(takes));
+        // What a lease refused is tried again soon: the first try after its end decides how long the
+        // failover takes.
+        let doublings = attempt.tries.saturating_sub(LEASE_TRIES);
+        let due = now.plus(backoff((min, self.settings.retry_max), doublings, random));
+        self.schedule(group, Attempt { due, tries: attempt.tries.saturating_add(1), ..attempt });
     }
 }
 

@@ -46,6 +46,8 @@ pub struct Announcements {
 #[derive(Default)]
 struct State {
     claims: BTreeMap<GroupId, Claim>,
+    /// The ended claims of groups that have no new one yet. The next leader starts from their ISR.
+    ended: BTreeMap<GroupId, Claim>,
     /// What this node has to tell: the latest of each group, by number.
     told: BTreeMap<u64, Announcement>,
     number_of: BTreeMap<GroupId, u64>,
@@ -101,6 +103,19 @@ impl LeadershipTable {
     #[must_use]
     pub fn last_claim(&self, group: &GroupId) -> Option<Claim> {
         self.state.read().claims.get(group).cloned()
+    }
+
+    /// The last claim, even if its leader has resigned or restarted since.
+    #[must_use]
+    pub fn last_known(&self, group: &GroupId) -> Option<Claim> {
+        let state = self.state.read();
+        state.claims.get(group).or_else(|| state.ended.get(group)).cloned()
+    }
+
+    /// Drops the ended claims of groups that have a new leader, or are not `wanted`.
+    pub fn prune_ended(&self, wanted: impl Fn(&GroupId) -> bool) {
+        let State { claims, ended, .. } = &mut *self.state.write();
+        ended.retain(|group, _| !claims.contains_key(group) && wanted(group));
     }
 
     /// As [`Self::last_claim`], without a copy.
@@ -160,7 +175,7 @@ impl LeadershipTable {
         let epoch = told.epoch;
         state.tell(Announcement { group: *group, epoch, isr: None });
         if state.claims.get(group).is_some_and(|claim| claim.leader == self.me) {
-            state.claims.remove(group);
+            state.end(*group);
         }
         drop(state);
         self.bump(&self.news);
@@ -196,7 +211,7 @@ impl LeadershipTable {
                 }
                 None => {
                     if old.is_some_and(|old| old.leader == from && old.epoch <= epoch) {
-                        state.claims.remove(&group);
+                        state.end(group);
                     }
                 }
             }
@@ -209,7 +224,8 @@ impl LeadershipTable {
     pub fn forget(&self, node: NodeId) {
         let mut state = self.state.write();
         let before = state.claims.len();
-        state.claims.retain(|_, claim| claim.leader != node);
+        let State { claims, ended, .. } = &mut *state;
+        ended.extend(claims.extract_if(.., |_, claim| claim.leader == node));
         let changed = state.claims.len() != before;
         drop(state);
         if changed {
@@ -260,6 +276,12 @@ impl LeadershipCounts {
 }
 
 impl State {
+    fn end(&mut self, group: GroupId) {
+        if let Some(claim) = self.claims.remove(&group) {
+            self.ended.insert(group, claim);
+        }
+    }
+
     fn tell(&mut self, announcement: Announcement) {
         self.last_number += 1;
         let number = self.last_number;

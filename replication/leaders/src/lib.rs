@@ -4,6 +4,7 @@
 //! a socket, a log, or Raft: `ottla-replication` carries out what is decided here.
 
 pub mod driver;
+pub mod isr;
 pub mod leadership;
 pub mod liveness;
 pub mod pace;

@@ -74,7 +74,7 @@ impl PeerLiveness {
         Self { settings, peers: BTreeMap::new(), ticked: None }
     }
 
-    /// Bytes came from `node`.
+    /// The links to and from `node` both worked at this time.
     pub fn on_heard(&mut self, node: NodeId, at: MonoTime) {
         let fresh = Peer { heard: at, gone: None, judged: Liveness::Unknown };
         let peer = self.peers.entry(node).or_insert(fresh);
@@ -104,6 +104,23 @@ impl PeerLiveness {
     #[must_use]
     pub fn is_alive(&self, node: NodeId) -> bool {
         self.of(node) == Liveness::Alive
+    }
+
+    /// Whether no majority of `voters` is left without those that were suspected at `since` and still are.
+    #[must_use]
+    pub fn lacks_majority(&self, voters: &[NodeId], since: MonoTime) -> bool {
+        let is_lost = |node: &&NodeId| matches!(self.of(**node), Liveness::Suspected { since: at } if at <= since);
+        !voters.is_empty() && voters.iter().filter(is_lost).count() * 2 >= voters.len()
+    }
+
+    /// When the latest of the current suspicions began.
+    #[must_use]
+    pub fn last_suspicion(&self) -> Option<MonoTime> {
+        let since = |peer: &Peer| match peer.judged {
+            Liveness::Suspected { since } => Some(since),
+            Liveness::Alive | Liveness::Unknown => None,
+        };
+        self.peers.values().filter_map(since).max()
     }
 
     /// Judges anew; to be called more often than every [`LivenessSettings::tick_max`].

@@ -39,18 +39,33 @@ pub(crate) async fn connect(
     lane: Lane,
 ) -> Result<Connected, LinkError> {
     let limit = shared.settings.connect_timeout;
-    tokio::time::timeout(limit, introduce(shared, address, to, lane))
-        .await
-        .unwrap_or(Err(LinkError::ConnectTimeout(limit)))
+    let connecting = async { introduce(shared, shared.dial.dial(address).await?, to, lane).await };
+    tokio::time::timeout(limit, connecting).await.unwrap_or(Err(LinkError::ConnectTimeout(limit)))
+}
+
+/// The same through the node `relay`.
+///
+/// # Errors
+/// Also when the relay has no route to `to`, or runs a release that does not relay.
+pub(crate) async fn connect_via(
+    shared: &Shared,
+    relay: NodeId,
+    to: NodeId,
+    lane: Lane,
+) -> Result<Connected, LinkError> {
+    let address = shared.addresses.address(relay).ok_or(LinkError::NoRoute)?;
+    let Connected { read, write, .. } = connect(shared, &address, Some(to), Lane::Relay).await?;
+    let limit = shared.settings.connect_timeout;
+    let connecting = introduce(shared, read.unsplit(write), Some(to), lane);
+    tokio::time::timeout(limit, connecting).await.unwrap_or(Err(LinkError::ConnectTimeout(limit)))
 }
 
 async fn introduce(
     shared: &Shared,
-    address: &str,
+    stream: Box<dyn PeerStream>,
     to: Option<NodeId>,
     lane: Lane,
 ) -> Result<Connected, LinkError> {
-    let stream = shared.dial.dial(address).await?;
     let (mut read, mut write) = tokio::io::split(stream);
     let me = shared.info();
     let mut head = OutFrame::buffer();
@@ -68,7 +83,7 @@ async fn introduce(
         FrameKind::Refused => return Err(Refusal::read(&mut words)?.into()),
         _ => return Err(LinkError::OutOfPlace),
     };
-    check_answer(&me, to, &info)?;
+    check_answer(&me, to.filter(|_| lane != Lane::Relay), &info)?;
     frames.set_frame_bytes_max(shared.settings.frame_bytes_max);
     Ok(Connected { info, read, write, frames })
 }

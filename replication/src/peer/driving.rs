@@ -3,9 +3,11 @@
 //! Owns: the ticks of the liveness judge and of the election driver, and carrying out what they decide.
 //! Never: the decisions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, join_all};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
 
 use super::groups::{GroupRpc, GroupStarter};
@@ -27,6 +29,8 @@ const COUNT_EVERY: Duration = Duration::from_secs(1);
 /// For how long it is looked at after the last append was answered: what the answer says takes a moment to be
 /// seen.
 const COUNT_ON: Duration = Duration::from_secs(3);
+/// For how long after an election or a return the ISR is checked at every tick, while a live replica is missing.
+const JOIN_WATCH: Duration = Duration::from_secs(2);
 /// For groups to take note of what they are asked to do.
 const ASK_MAX: Duration = Duration::from_secs(1);
 
@@ -48,6 +52,11 @@ pub(crate) struct Driving {
     stopped: bool,
     /// The leadership table's changes when the last sweep began.
     seen: u64,
+    /// Groups led here whose ISR lacks a replica on a live broker, and since when.
+    joining: BTreeMap<GroupId, MonoTime>,
+    /// What the last looks want of groups; sent together, without waiting for a busy group.
+    step_downs: Vec<BoxFuture<'static, ()>>,
+    probes: Vec<BoxFuture<'static, ()>>,
 }
 
 impl Driving {
@@ -67,6 +76,9 @@ impl Driving {
             still: MonoTime::default(),
             stopped: false,
             seen: 0,
+            joining: BTreeMap::new(),
+            step_downs: Vec::new(),
+            probes: Vec::new(),
             links,
         }
     }
@@ -89,18 +101,22 @@ impl Driving {
                 self.counted = MonoTime::default();
             }
             let regular = since >= shared.settings.elections.sweep_every;
-            if judged || sweep || (regular && self.may_find(now)) {
+            if judged || sweep || self.is_newly_down(now) || (regular && self.may_find(now)) {
                 groups.mark_unchanged();
                 drop(shared.groups.take_news());
                 self.sweep();
                 sweep = false;
             }
             self.stand();
+            self.send_requests();
             let next = self.elections.deadline().map(|due| due.since(shared.now()));
             tokio::select! {
                 biased;
                 () = shared.stopped() => return,
-                () = tokio::time::sleep_until(tick) => tick = shared.next_beat(TICK),
+                () = tokio::time::sleep_until(tick) => {
+                    tick = shared.next_beat(TICK);
+                    self.watch_joining();
+                }
                 Ok(()) = groups.changed() => sweep |= !self.look_at_news(),
                 () = wait(next) => {}
             }
@@ -114,6 +130,79 @@ impl Driving {
             || self.seen != self.links.shared.table.changes()
             || self.elections.deadline().is_some()
             || self.stopped
+            || !self.joining.is_empty()
+    }
+
+    /// Whether a suspected peer has come to count as down since the last sweep.
+    fn is_newly_down(&self, now: MonoTime) -> bool {
+        let shared = &self.links.shared;
+        let since = shared.liveness.lock().last_suspicion();
+        let down = since.map(|since| since.plus(shared.settings.down_after));
+        down.is_some_and(|down| self.swept < down && down <= now)
+    }
+
+    fn watch_joining(&mut self) {
+        let shared = Arc::clone(&self.links.shared);
+        let now = shared.now();
+        let recent = self.joining.iter().filter(|(_, since)| now.since(**since) < JOIN_WATCH);
+        let groups: Vec<_> =
+            recent.filter_map(|(id, _)| Some((*id, shared.groups.get(id)?))).collect();
+        if groups.is_empty() {
+            return;
+        }
+        let liveness = shared.liveness.lock().clone();
+        for (id, group) in groups {
+            self.look(&id, &*group, (now, false), &liveness);
+        }
+    }
+
+    fn send_requests(&mut self) {
+        let mut requests = std::mem::take(&mut self.step_downs);
+        if !requests.is_empty() && !self.links.shared.is_retiring() {
+            tracing::warn!(
+                partitions = requests.len(),
+                "stepping down as leader: a majority of the replicas cannot be reached"
+            );
+        }
+        requests.append(&mut self.probes);
+        if !requests.is_empty() {
+            tokio::spawn(tokio::time::timeout(ASK_MAX, join_all(requests)));
+        }
+    }
+
+    /// Announces that this node leads a group, with its ISR.
+    fn claim(
+        &mut self,
+        (id, group): (&GroupId, &dyn GroupRpc),
+        epoch: LeaderEpoch,
+        (now, count): (MonoTime, bool),
+        liveness: &PeerLiveness,
+    ) {
+        let shared = &self.links.shared;
+        let told = |claim: Option<&Claim>| {
+            claim.is_some_and(|it| it.leader == shared.me && it.epoch == epoch)
+        };
+        if !count && shared.table.look(id, told) && !self.joining.contains_key(id) {
+            return;
+        }
+        let voters = group.established_voters();
+        // The ISR outlasts its leader, as in Kafka. After a restart of all replicas it is not known.
+        let mut before = match shared.table.last_known(id) {
+            Some(claim) => claim.isr,
+            None if group.is_new() => voters.clone(),
+            None => Vec::new(),
+        };
+        before.retain(|node| liveness.is_alive(*node));
+        let mut isr = group.isr(now.since(self.still), &before);
+        isr.retain(|node| !matches!(liveness.of(*node), Liveness::Suspected { .. }));
+        if voters.iter().any(|node| liveness.is_alive(*node) && !isr.contains(node)) {
+            self.joining.entry(*id).or_insert(now);
+            // In an idle group nothing else would make the follower answer.
+            self.probes.extend(count.then(|| group.probe_followers()));
+        } else {
+            self.joining.remove(id);
+        }
+        shared.table.claim(*id, epoch, isr);
     }
 
     /// Whether other replicas may be in sync than at the last count: none is while nothing is appended.
@@ -150,7 +239,11 @@ impl Driving {
                 }
             }
         }
-        !events.is_empty()
+        let restarted = std::mem::take(&mut *shared.restarted.lock());
+        for node in &restarted {
+            shared.groups.running().iter().for_each(|(_, group)| group.peer_down(*node));
+        }
+        !events.is_empty() || !restarted.is_empty()
     }
 
     /// Looks at the groups that are led anew; false where others have changed, too, and all have to be
@@ -190,6 +283,8 @@ impl Driving {
         for id in shared.table.led_by(shared.me).iter().filter(|id| !runs(id)) {
             shared.table.resign(id);
         }
+        self.joining.retain(|id, _| runs(id));
+        shared.table.prune_ended(runs);
         self.restart(now);
         self.sweeping = shared.now().since(now);
     }
@@ -206,21 +301,18 @@ impl Driving {
         let shared = Arc::clone(&self.links.shared);
         let local = group.leadership();
         if local.here {
-            let told = |claim: Option<&Claim>| {
-                claim.is_some_and(|it| it.leader == shared.me && it.epoch == local.epoch)
-            };
-            let told = shared.table.look(id, told);
-            if count || !told {
-                // Those under the leader before, as in Kafka, and all that vote in a new partition.
-                let before = shared.table.look(id, |claim| claim.map(|it| it.isr.clone()));
-                let mut before = before.unwrap_or_else(|| group.established_voters());
-                before.retain(|node| liveness.is_alive(*node));
-                let mut isr = group.isr(now.since(self.still), &before);
-                isr.retain(|node| !matches!(liveness.of(*node), Liveness::Suspected { .. }));
-                shared.table.claim(*id, local.epoch, isr);
-            }
+            self.claim((id, group), local.epoch, (now, count), liveness);
         } else {
+            self.joining.remove(id);
             shared.table.resign(id);
+        }
+        let lacks_majority = |since| {
+            liveness.last_suspicion().is_some() && liveness.lacks_majority(&group.voters(), since)
+        };
+        let down_since =
+            MonoTime::from_start(now.since_start().saturating_sub(shared.settings.down_after));
+        if local.leader == Some(group.replica()) && lacks_majority(down_since) {
+            self.step_downs.push(group.step_down(local.epoch));
         }
         let known = Known {
             epoch: local.epoch,
@@ -228,7 +320,7 @@ impl Driving {
             here: local.here,
         };
         let look = |claim: Option<&_>| leaderless(shared.me, known, claim, |n| liveness.of(n));
-        let Some(cause) = shared.table.look(id, look) else {
+        let Some(cause) = shared.table.look(id, look).filter(|_| !lacks_majority(now)) else {
             self.elections.settled(id, now);
             return;
         };
@@ -279,7 +371,7 @@ impl Driving {
         tracing::debug!(groups = groups.len(), "standing for election");
         // Not waited for: a group that is busy must not keep this task from judging peers.
         tokio::spawn(async move {
-            let asking = futures_util::future::join_all(groups.iter().map(|group| group.elect()));
+            let asking = join_all(groups.iter().map(|group| group.elect()));
             if tokio::time::timeout(ASK_MAX, asking).await.is_err() {
                 tracing::warn!("groups take more than {ASK_MAX:?} to begin an election");
             }

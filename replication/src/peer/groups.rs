@@ -46,8 +46,8 @@ pub trait GroupRpc: Send + Sync + 'static {
     fn leadership(&self) -> GroupLeadership;
     /// The nodes that hold replicas, the preferred leader first.
     fn preference(&self) -> Vec<NodeId>;
-    /// Only asked of a leader: the nodes whose replicas are in sync, this one among them. Of a new leader,
-    /// those who were `before` stay until they had the time to fall behind. `still` ago the log ended where
+    /// Only asked of a leader: the nodes whose replicas are in sync, this one among them. Those who were
+    /// `before` stay until they lag; others have to catch up. `still` ago the log ended where
     /// it did when this was asked last, or earlier.
     fn isr(&self, still: Duration, before: &[NodeId]) -> Vec<NodeId>;
 
@@ -77,6 +77,11 @@ pub trait GroupRpc: Send + Sync + 'static {
         None
     }
 
+    /// Whether the group never had an ISR that a replica could have left: it has its first leader, or no records.
+    fn is_new(&self) -> bool {
+        true
+    }
+
     /// How many replicas a producer waits for.
     fn copies_wanted(&self) -> usize;
 
@@ -103,6 +108,12 @@ pub trait GroupRpc: Send + Sync + 'static {
 
     /// Asks for an election, with pre-vote. A no-op where this replica leads or has no vote.
     fn elect(&self) -> BoxFuture<'static, ()>;
+    /// Gives up the leadership of `epoch`, and tells waiting clients. A no-op in any later epoch.
+    fn step_down(&self, epoch: LeaderEpoch) -> BoxFuture<'static, ()>;
+
+    /// Has the followers answer, where this replica leads.
+    fn probe_followers(&self) -> BoxFuture<'static, ()>;
+
     /// A node can be reached again: what waits to retry may retry now.
     fn peer_up(&self, node: NodeId) -> BoxFuture<'static, ()>;
     /// A node is silent: its replicas count as in sync only once they have everything again.

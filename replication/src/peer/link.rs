@@ -20,9 +20,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::calls::{Calls, Waiting};
-use super::connect::{Connected, FIRST_SEQUENCE, connect};
+use super::connect::{Connected, FIRST_SEQUENCE, connect, connect_via};
 use super::outbound::Outbound;
-use super::shared::{Pulse, Shared, Trouble};
+use super::relay;
+use super::shared::{PeerProblem, Pulse, Shared, Trouble};
 
 /// A connection while it stands.
 #[derive(Debug)]
@@ -202,7 +203,31 @@ impl Link {
         self.drop_connection(&Arc::new(LinkError::Stopping));
     }
 
+    /// Keeps a connection on the direct route, or through a relay while only that works.
     async fn keep(&self, shared: &Shared) {
+        let (node, pulse) = (self.node, shared.pulse(self.node));
+        let mut direct = None;
+        loop {
+            let (relay, connected) = tokio::select! {
+                biased;
+                () = self.reconnect(shared, direct.take()) => return,
+                found = Box::pin(relay::find(shared, node, &pulse)), if self.lane == Lane::Requests => found,
+            };
+            self.drop_connection(&Arc::new(LinkError::NoRoute));
+            pulse.set_relay(Some(relay));
+            shared.report(node, Trouble::Reaching, PeerProblem::Relayed { node, relay });
+            direct = tokio::select! {
+                biased;
+                _ended = self.live(shared, connected, &pulse) => None,
+                healed = Box::pin(relay::healed(shared, node)) => Some(healed),
+            };
+            self.drop_connection(&Arc::new(LinkError::NoRoute));
+            pulse.set_relay(None);
+        }
+    }
+
+    /// Runs one connection after another, beginning with `first`; never returns.
+    async fn reconnect(&self, shared: &Shared, mut first: Option<Connected>) {
         let pulse = shared.pulse(self.node);
         let mut pause = shared.settings.reconnect_min;
         loop {
@@ -217,7 +242,19 @@ impl Link {
                 }
                 Some(address) => {
                     let began = Instant::now();
-                    let error = self.live(shared, &address, &pulse).await;
+                    let connected = match (first.take(), pulse.relay()) {
+                        (Some(connected), _) => Ok(connected),
+                        // Snapshots take the route that requests take.
+                        (None, Some(relay)) => {
+                            connect_via(shared, relay, self.node, self.lane).await
+                        }
+                        (None, None) => connect(shared, &address, Some(self.node), self.lane).await,
+                    };
+                    pulse.set_refuses(connected.as_ref().is_err_and(LinkError::is_refusal));
+                    let error = match connected {
+                        Ok(connected) => self.live(shared, connected, &pulse).await,
+                        Err(error) => error,
+                    };
                     if !matches!(error, LinkError::Ended) || began.elapsed() < pause {
                         self.complain(shared, &address, &pulse, &error);
                     }
@@ -248,16 +285,14 @@ impl Link {
         shared.report_link(self.node, address, error);
     }
 
-    /// One connection, from its making to its end.
-    async fn live(&self, shared: &Shared, address: &str, pulse: &Arc<Pulse>) -> LinkError {
-        let connected = match connect(shared, address, Some(self.node), self.lane).await {
-            Ok(connected) => connected,
-            Err(error) => return error,
-        };
-        shared.heard(pulse);
+    /// Runs one connection until it ends.
+    async fn live(&self, shared: &Shared, connected: Connected, pulse: &Arc<Pulse>) -> LinkError {
+        shared.answered(pulse);
         shared.meet(&connected.info);
-        shared.settle(self.node, Trouble::Reaching);
-        tracing::debug!(node = %self.node, address, lane = ?self.lane, "connected to a peer");
+        if pulse.relay().is_none() {
+            shared.settle(self.node, Trouble::Reaching);
+        }
+        tracing::debug!(node = %self.node, lane = ?self.lane, "connected to a peer");
         let Connected { info, read, write, frames } = connected;
         let connection = Arc::new(Connection {
             node: self.node,
@@ -273,7 +308,7 @@ impl Link {
             shared.reached(self.node);
         }
         let (mut read, mut write, mut frames) = (read, write, frames);
-        let heard = || shared.heard(pulse);
+        let heard = || shared.answered(pulse);
         let reading = async {
             loop {
                 let answered = frames.next(&mut read, heard).await.and_then(|frame| {
@@ -375,7 +410,8 @@ impl Beats {
         let upto = news.upto;
         let mut head = OutFrame::buffer();
         let (wall, begun) = (shared.wall(), shared.groups.begun());
-        Heartbeat { wall, news, begun }.put(&mut head);
+        let inbound_silence_ms = shared.inbound_silence_ms(connection.node);
+        Heartbeat { wall, news, begun, inbound_silence_ms }.put(&mut head);
         // Longer than a connection without answers lives: it ends by silence, not by a deadline.
         let allowed = shared.settings.silent_max * 2;
         let Ok((correlation, waiting)) = connection.calls.begin(now, allowed, None) else { return };

@@ -33,6 +33,7 @@ use super::dial::PeerStream;
 use super::groups::{GroupRpc, Groups, IncomingSnapshot, SnapshotSink};
 use super::outbound::{Outbound, write_all};
 use super::raft_codec as codec;
+use super::relay;
 use super::shared::{PeerProblem, Pulse, Shared, Trouble};
 use crate::raft::GroupId;
 
@@ -100,6 +101,10 @@ pub(crate) async fn serve(
         Ok(hello) => hello,
         Err(error) => return error,
     };
+    if hello.lane == Lane::Relay {
+        return Box::pin(serve_relay(shared, (correlation, &hello), Box::new(read.unsplit(write))))
+            .await;
+    }
     let me = shared.info();
     let checked = if shared.is_stopping() { Err(Refusal::Stopping) } else { hello.check(&me) };
     let probe = hello.lane == Lane::Probe;
@@ -112,10 +117,7 @@ pub(crate) async fn serve(
         Ok(heard) => heard,
         Err(refusal) => {
             let _closing = write.shutdown().await;
-            if refusal != Refusal::Stopping {
-                let problem = PeerProblem::Refused(refusal.clone());
-                shared.report(hello.from.node, Trouble::BeingReached, problem);
-            }
+            report_refusal(shared, &hello, &refusal);
             return refusal.into();
         }
     };
@@ -134,10 +136,7 @@ pub(crate) async fn serve(
         directories: me.directories,
         pulse,
         heard_here,
-        idle_max: match hello.lane {
-            Lane::Requests => shared.settings.silent_max * 2,
-            Lane::Bulk | Lane::Probe => shared.settings.bulk_idle_max * 2,
-        },
+        idle_max: idle_max(shared, hello.lane),
         running: FuturesUnordered::new(),
         running_bytes: 0,
         sinks: BTreeMap::new(),
@@ -154,6 +153,35 @@ pub(crate) async fn serve(
         visitors.leave(&hello);
     }
     error
+}
+
+fn report_refusal(shared: &Shared, hello: &Hello, refusal: &Refusal) {
+    if *refusal != Refusal::Stopping {
+        let problem = PeerProblem::Refused(refusal.clone());
+        shared.report(hello.from.node, Trouble::BeingReached, problem);
+    }
+}
+
+fn idle_max(shared: &Shared, lane: Lane) -> Duration {
+    match lane {
+        Lane::Requests => shared.settings.silent_max * 2,
+        Lane::Bulk | Lane::Probe | Lane::Relay => shared.settings.bulk_idle_max * 2,
+    }
+}
+
+async fn serve_relay(
+    shared: &Shared,
+    (correlation, hello): (u64, &Hello),
+    mut caller: Box<dyn PeerStream>,
+) -> LinkError {
+    let target = match relay::open(shared, hello).await {
+        Ok(target) => target,
+        Err(error) => return error,
+    };
+    match reply(&mut caller, correlation, Ok(&shared.info())).await {
+        Ok(()) => relay::carry(shared, hello, caller, target).await,
+        Err(error) => error.into(),
+    }
 }
 
 /// Waits for the introduction of the one who connected.
@@ -364,7 +392,8 @@ impl Visit {
     }
 
     fn on_heartbeat(&self, head: Bytes) -> Result<Vec<u8>, CodecError> {
-        let Heartbeat { wall, news, begun } = Heartbeat::read(head)?;
+        let Heartbeat { wall, news, begun, inbound_silence_ms } = Heartbeat::read(head)?;
+        self.shared.was_read(&self.pulse, Duration::from_millis(inbound_silence_ms));
         self.shared.check_clock(self.from, wall);
         self.shared.hear(self.from, news.changes);
         self.shared.hear_begun(self.from, begun);

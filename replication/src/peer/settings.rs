@@ -15,6 +15,9 @@ pub struct PeerSettings {
     pub heartbeat_every: Duration,
     pub liveness: LivenessSettings,
     pub elections: ElectionSettings,
+    /// How long a peer stays suspected before it counts as down: a leader that needs it for its majority steps
+    /// down, and calls that can be repeated stop waiting for it.
+    pub down_after: Duration,
     /// To connect and be answered. A lost SYN is sent again after one second.
     pub connect_timeout: Duration,
     /// Before the first attempt to connect again; doubles up to `reconnect_max`.
@@ -74,6 +77,7 @@ impl Default for PeerSettings {
             heartbeat_every: Duration::from_millis(125),
             liveness: LivenessSettings::default(),
             elections: ElectionSettings::default(),
+            down_after: Duration::from_millis(500),
             connect_timeout: Duration::from_secs(3),
             reconnect_min: Duration::from_millis(50),
             reconnect_max: Duration::from_secs(1),

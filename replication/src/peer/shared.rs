@@ -52,6 +52,11 @@ pub enum PeerProblem {
          resolves, and that the port is that of its CONTROLLER listener"
     )]
     Unreachable { node: NodeId, address: String, error: String },
+    #[error(
+        "node {node} cannot be reached directly, so its traffic is relayed by node {relay}; check the \
+         firewall and the routes between this node and node {node}"
+    )]
+    Relayed { node: NodeId, relay: NodeId },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -64,14 +69,57 @@ pub(crate) enum Trouble {
 /// When a peer was last heard; written on every read of a socket, hence without a lock.
 #[derive(Debug, Default)]
 pub(crate) struct Pulse {
-    /// Microseconds since the start, plus one; zero is never.
+    /// On the peer's connections. Microseconds since the start, plus one; zero is never.
     heard: AtomicU64,
+    /// The same for the connections that this node makes: when the peer last answered, or said that it reads.
+    answered: AtomicU64,
+    /// Counts the reads on those connections.
+    answers: AtomicU64,
+    /// The node that carries this node's connections to the peer, while the direct route is cut.
+    relay: Mutex<Option<NodeId>>,
+    /// The peer refused this node's last connection. A relay must not get around that.
+    refuses: AtomicBool,
     nobody_there: AtomicU64,
     /// Of the last heartbeat that was answered, in microseconds; zero is none.
     round_trip: AtomicU64,
 }
 
 impl Pulse {
+    pub(crate) fn answers(&self) -> u64 {
+        self.answers.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn relay(&self) -> Option<NodeId> {
+        *self.relay.lock()
+    }
+
+    pub(crate) fn set_relay(&self, relay: Option<NodeId>) {
+        *self.relay.lock() = relay;
+    }
+
+    pub(crate) fn refuses(&self) -> bool {
+        self.refuses.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_refuses(&self, refuses: bool) {
+        self.refuses.store(refuses, Ordering::Relaxed);
+    }
+
+    /// When both directions last worked; zero is never. A peer that can only call, or only be called, can
+    /// neither lead nor follow reliably, so it counts as silent.
+    fn both_ways(&self) -> u64 {
+        let (heard, answered) =
+            (self.heard.load(Ordering::Relaxed), self.answered.load(Ordering::Relaxed));
+        if heard.min(answered) > 0 {
+            return heard.min(answered);
+        }
+        // At the first contact the other direction gets the usual time to come up.
+        let first = heard.max(answered);
+        self.heard.fetch_max(first, Ordering::Relaxed);
+        self.answered.fetch_max(first, Ordering::Relaxed);
+        first
+    }
+
     pub(crate) fn note_round_trip(&self, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
         self.round_trip.store(micros, Ordering::Relaxed);
@@ -127,6 +175,8 @@ pub(crate) struct Shared {
     /// Since when a peer's clock is too far from ours.
     clocks_off: Mutex<BTreeMap<NodeId, MonoTime>>,
     told: Mutex<BTreeSet<NodeId>>,
+    /// Peers whose restart the driver has not yet told the groups.
+    pub(crate) restarted: Mutex<Vec<NodeId>>,
     arrivals: Mutex<BTreeMap<NodeId, Arrivals>>,
     problems: Mutex<BTreeMap<(NodeId, Trouble), PeerProblem>>,
     /// The problems that were logged, each with its kind.
@@ -183,6 +233,7 @@ impl Shared {
             incarnations: Mutex::default(),
             clocks_off: Mutex::default(),
             told: Mutex::default(),
+            restarted: Mutex::default(),
             arrivals: Mutex::default(),
             problems: Mutex::default(),
             logged: Mutex::default(),
@@ -274,6 +325,30 @@ impl Shared {
         Duration::from_micros(silent)
     }
 
+    /// Bytes came on a connection that this node made.
+    pub(crate) fn answered(&self, pulse: &Pulse) {
+        pulse.answers.fetch_add(1, Ordering::Relaxed);
+        pulse.answered.store(self.micros(), Ordering::Relaxed);
+    }
+
+    /// The peer says that this node's bytes reached it `ago`.
+    pub(crate) fn was_read(&self, pulse: &Pulse, ago: Duration) {
+        let ago = u64::try_from(ago.as_micros()).unwrap_or(u64::MAX);
+        pulse.answered.fetch_max(self.micros().saturating_sub(ago), Ordering::Relaxed);
+    }
+
+    pub(crate) fn unanswered_for(&self, pulse: &Pulse) -> Duration {
+        Duration::from_micros(self.micros().saturating_sub(pulse.answered.load(Ordering::Relaxed)))
+    }
+
+    /// What a heartbeat tells `node` of its connections to this node.
+    pub(crate) fn inbound_silence_ms(&self, node: NodeId) -> u64 {
+        match self.pulse(node).heard.load(Ordering::Relaxed) {
+            0 => u64::MAX,
+            heard => self.micros().saturating_sub(heard) / 1_000,
+        }
+    }
+
     pub(crate) fn nobody_there(&self, pulse: &Pulse) {
         pulse.nobody_there.store(self.micros(), Ordering::Relaxed);
     }
@@ -283,7 +358,7 @@ impl Shared {
         let at = |micros: u64| MonoTime::from_start(Duration::from_micros(micros));
         let mut liveness = self.liveness.lock();
         for (node, pulse) in &*self.pulses.read() {
-            match pulse.heard.load(Ordering::Relaxed) {
+            match pulse.both_ways() {
                 0 => {}
                 heard => liveness.on_heard(*node, at(heard)),
             }
@@ -317,8 +392,9 @@ impl Shared {
 
     /// Takes in what `node` says it leads.
     pub(crate) fn hear(&self, node: NodeId, changes: Vec<Announcement>) {
+        let is_complete = changes.len() < self.settings.news_max;
         self.table.hear(node, changes);
-        if self.told.lock().insert(node) {
+        if is_complete && self.told.lock().insert(node) {
             // Who waited for this node's word may conclude now.
             self.groups.changed();
         }
@@ -350,8 +426,14 @@ impl Shared {
             self.told.lock().remove(&info.node);
             self.arrivals.lock().remove(&info.node);
             self.table.forget(info.node);
+            self.restarted.lock().push(info.node);
         }
         self.check_clock(info.node, info.wall);
+    }
+
+    /// Whether this very process of a peer has had a link with this node.
+    pub(crate) fn has_met(&self, info: &PeerInfo) -> bool {
+        self.incarnations.lock().get(&info.node) == Some(&info.incarnation)
     }
 
     /// Reports a clock that is too far from ours.

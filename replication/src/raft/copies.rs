@@ -4,13 +4,11 @@
 //! commits. Never: what is committed.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use ottla_protocol::model::{NodeId, Offset};
 
-use super::Group;
-use crate::peer::GroupRpc;
+use super::{FollowerProgress, Group};
 
 impl Group {
     /// The voters that have everything below `at` on their disks, as far as this leader knows, itself
@@ -18,7 +16,16 @@ impl Group {
     #[must_use]
     pub fn copies(&self, at: Offset) -> usize {
         let followers = self.followers();
-        1 + followers.iter().filter(|of| of.voter && of.matched >= at).count()
+        // Two followers commit without the leader, whose own sync may hang.
+        let metrics = self.raft.metrics();
+        let own = metrics
+            .borrow_watched()
+            .replication
+            .as_ref()
+            .and_then(|all| *all.get(&self.replica())?);
+        let synced = own.and_then(|id| self.log.with_map(|map| map.point(id.index)));
+        let here = usize::from(synced.is_some_and(|point| point.end >= at));
+        here + followers.iter().filter(|of| of.voter && of.matched >= at).count()
     }
 
     /// How many replicas commit: a majority of those that vote.
@@ -34,7 +41,12 @@ impl Group {
 
     /// This replica leads, and the others can elect a leader and commit without it.
     pub(crate) fn is_dispensable(&self) -> bool {
-        self.leadership().here && GroupRpc::isr(self, Duration::MAX, &[]).len() > self.majority()
+        let now = self.now().mono;
+        let keeps_up = |of: &&FollowerProgress| {
+            of.voter && of.caught_up.is_some_and(|at| now.since(at) <= self.lag_max)
+        };
+        self.leadership().here
+            && self.followers().iter().filter(keeps_up).count() >= self.majority()
     }
 
     /// Producers may wait for so many replicas from now on: none of those is spared.
@@ -54,6 +66,13 @@ impl Group {
 
     /// `node` is not heard any more: when its replicas had everything says nothing of now.
     pub(super) fn lost_touch(&self, node: NodeId) {
-        self.progress.lock().caught_up.retain(|replica, _| replica.node != node);
+        if self.leadership().leader != Some(self.replica()) {
+            return;
+        }
+        let now = self.now().mono;
+        self.led_since(now);
+        let mut progress = self.progress.lock();
+        progress.caught_up.retain(|replica, _| replica.node != node);
+        progress.isr.lose(node, now);
     }
 }

@@ -15,6 +15,7 @@ use openraft::errors::{Fatal, InitializeError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{Config, SnapshotPolicy};
+use ottla_leaders::isr::IsrTracker;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset};
 use parking_lot::Mutex;
 
@@ -174,6 +175,7 @@ pub(super) struct Progress {
     /// When it was looked at last, and the log end then.
     looked: Option<(MonoTime, Offset)>,
     pub(super) caught_up: BTreeMap<ReplicaId, MonoTime>,
+    pub(super) isr: IsrTracker,
 }
 
 /// One replica of a group.

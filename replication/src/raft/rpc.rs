@@ -13,10 +13,12 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
-use ottla_protocol::model::{MonoTime, NodeId, Now, Offset};
+use openraft::type_config::TypeConfigExt as _;
+use ottla_leaders::isr::Follower;
+use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset, Uuid};
 
 use super::installing::Sink;
-use super::{Batch, Group, Payload, ReplicaId, TypeConfig, check_batch};
+use super::{Batch, Committed, Group, LogId, Payload, ReplicaId, TypeConfig, Vote, check_batch};
 use crate::peer::{
     GroupAnswer, GroupFault, GroupLeadership, GroupRpc, IncomingSnapshot, SnapshotSink,
 };
@@ -58,13 +60,22 @@ impl GroupRpc for Group {
         let since = self.led_since(now);
         let followers = self.look(still);
         let voters = self.established_voters();
+        let high_watermark = self.partition().high_watermark();
         let in_sync = |voter: &&ReplicaId| {
-            let progress = followers.iter().find(|of| of.replica == **voter);
-            match progress.and_then(|of| of.caught_up) {
-                _ if **voter == Self::replica(self) => true,
-                Some(at) => now.since(at) <= self.lag_max,
-                None => before.contains(&voter.node) && now.since(since) <= self.lag_max,
+            if **voter == Self::replica(self) {
+                return true;
             }
+            let progress = followers.iter().find(|of| of.replica == **voter);
+            let ago = self.answered(**voter).map(|at| TypeConfig::now() - at);
+            let follower = Follower {
+                node: voter.node,
+                was_in_sync: before.contains(&voter.node),
+                matched: progress.map_or(Offset::ZERO, |of| of.matched),
+                caught_up: progress.and_then(|of| of.caught_up).unwrap_or(since),
+                answered: ago
+                    .map(|ago| MonoTime::from_start(now.since_start().saturating_sub(ago))),
+            };
+            self.progress.lock().isr.judge(follower, high_watermark, self.lag_max, now)
         };
         let mut nodes: Vec<NodeId> = voters.iter().filter(in_sync).map(|it| it.node).collect();
         nodes.sort_unstable();
@@ -129,6 +140,10 @@ impl GroupRpc for Group {
         self.log.with_map(|map| map.last().map(|point| point.index))
     }
 
+    fn is_new(&self) -> bool {
+        Self::leadership(self).epoch <= LeaderEpoch(1) || self.partition().log_end() == Offset::ZERO
+    }
+
     fn copies_wanted(&self) -> usize {
         self.majority().max(self.copies_wanted.load(Ordering::Relaxed))
     }
@@ -145,6 +160,34 @@ impl GroupRpc for Group {
         Box::pin(async move {
             if let Err(error) = raft.trigger().elect(true).await {
                 tracing::debug!(group = %id, %error, "no election");
+            }
+        })
+    }
+
+    /// openraft has no call for this. Voting for nobody in the next term has that effect, and is always safe:
+    /// the others can still elect a leader in that term, whom this replica then follows.
+    fn step_down(&self, epoch: LeaderEpoch) -> futures_util::future::BoxFuture<'static, ()> {
+        let term = u64::try_from(epoch.get()).unwrap_or(0) + 1;
+        let nobody = ReplicaId { node: NodeId(-1), directory: Uuid::nil() };
+        let request = VoteRequest {
+            vote: Vote::new(term, nobody),
+            last_log_id: Some(LogId::new(Committed::new(term), u64::MAX)),
+            // The lease is this replica's own.
+            leadership_transfer: true,
+        };
+        let (raft, id) = (self.raft.clone(), self.id());
+        Box::pin(async move {
+            if let Err(error) = raft.vote(request).await {
+                tracing::debug!(group = %id, %error, "the replica stopped before it stepped down");
+            }
+        })
+    }
+
+    fn probe_followers(&self) -> futures_util::future::BoxFuture<'static, ()> {
+        let (raft, id) = (self.raft.clone(), self.id());
+        Box::pin(async move {
+            if let Err(error) = raft.trigger().heartbeat().await {
+                tracing::debug!(group = %id, %error, "no heartbeat");
             }
         })
     }

@@ -58,6 +58,8 @@ pub enum LinkError {
     Silent(Duration),
     #[error("the peer takes in no more requests for {0:?}")]
     Stalled(Duration),
+    #[error("the route to the peer is cut or has changed")]
+    NoRoute,
     #[error("connecting took longer than {0:?}")]
     ConnectTimeout(Duration),
     #[error(transparent)]
@@ -67,6 +69,18 @@ pub enum LinkError {
 }
 
 impl LinkError {
+    /// The peer was reached, and the two do not accept each other.
+    #[must_use]
+    pub fn is_refusal(&self) -> bool {
+        match self {
+            Self::Refused(_) => true,
+            Self::Io(error) => {
+                matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData)
+            }
+            _ => false,
+        }
+    }
+
     /// Nobody listens at the address: the process is gone, rather than slow or cut off.
     #[must_use]
     pub fn is_nobody_there(&self) -> bool {

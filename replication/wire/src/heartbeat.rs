@@ -16,6 +16,9 @@ pub struct Heartbeat {
     pub news: Announcements,
     /// `Groups::begun` of the sender.
     pub begun: u64,
+    /// For how many milliseconds the sender has read nothing on the receiver's connections. It tells a slow link
+    /// from a cut one while answers wait behind a large frame. Older releases do not send it.
+    pub inbound_silence_ms: u64,
 }
 
 /// "I have heard you."
@@ -43,6 +46,7 @@ impl Heartbeat {
             });
         }
         out.put_varint(self.begun);
+        out.put_varint(self.inbound_silence_ms);
     }
 
     /// What [`Self::put`] wrote.
@@ -58,7 +62,8 @@ impl Heartbeat {
             })
         })?;
         let begun = read.varint("a number of groups")?;
-        Ok(Self { wall, news: Announcements { upto, changes }, begun })
+        let inbound_silence_ms = if read.left() > 0 { read.varint("a duration")? } else { 0 };
+        Ok(Self { wall, news: Announcements { upto, changes }, begun, inbound_silence_ms })
     }
 }
 
@@ -91,11 +96,21 @@ mod tests {
             Announcement { group, epoch: LeaderEpoch(4), isr: Some(vec![NodeId(1), NodeId(2)]) },
             Announcement { group, epoch: LeaderEpoch(5), isr: None },
         ];
-        let sent =
-            Heartbeat { wall: Timestamp(-1), news: Announcements { upto: 9, changes }, begun: 300 };
+        let sent = Heartbeat {
+            wall: Timestamp(-1),
+            news: Announcements { upto: 9, changes },
+            begun: 300,
+            inbound_silence_ms: 7,
+        };
         let mut out = Vec::new();
         sent.put(&mut out);
-        assert_eq!(Heartbeat::read(out.clone().into()), Ok(sent));
+        assert_eq!(Heartbeat::read(out.clone().into()), Ok(sent.clone()));
+        // As an older release sends it.
+        out.pop();
+        assert_eq!(
+            Heartbeat::read(out.clone().into()),
+            Ok(Heartbeat { inbound_silence_ms: 0, ..sent })
+        );
         for len in 0..out.len() {
             assert!(Heartbeat::read(out[..len].to_vec().into()).is_err(), "{len}");
         }

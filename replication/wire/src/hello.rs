@@ -30,6 +30,8 @@ pub enum Lane {
     Bulk,
     /// A question to an address whose node is not known: no heartbeats.
     Probe,
+    /// A request to carry a connection to the node in `to`. After the welcome, the bytes are that connection's.
+    Relay,
 }
 
 /// In the place of a directory: the replica goes by an id of its own, which follows.
@@ -68,6 +70,7 @@ impl Hello {
             Lane::Requests => 0,
             Lane::Bulk => 1,
             Lane::Probe => 2,
+            Lane::Relay => 3,
         });
         put_option(out, self.to.as_ref(), |out, node| out.put_node(*node));
         put_info(out, &self.from);
@@ -82,6 +85,7 @@ impl Hello {
             0 => Lane::Requests,
             1 => Lane::Bulk,
             2 => Lane::Probe,
+            3 => Lane::Relay,
             tag => return Err(CodecError::Tag { what: "a lane", tag }),
         };
         let to = read.option("a node", WireReader::node)?;

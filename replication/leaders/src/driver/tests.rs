@@ -227,6 +227,21 @@ fn a_new_cause_begins_anew() {
 }
 
 #[test]
+fn a_failover_goes_as_fast_as_its_elections_succeed() {
+    let mut elections = elections(ME);
+    for n in 0..3_000 {
+        let vacancy = Vacancy { group: group(n), ..vacancy(Leaderless::Suspected(B), &[B, ME]) };
+        elections.vacant(&vacancy, without(B), at(0), |_| 0);
+    }
+    for ms in (0..1_000).step_by(40) {
+        let standing = elections.due(at(ms), |_| 0);
+        assert_eq!(elections.due(at(ms + 20), |_| 0), [], "the others are still under way");
+        standing.iter().for_each(|id| elections.settled(id, at(ms + 40)));
+    }
+    assert_eq!(elections.deadline(), None);
+}
+
+#[test]
 fn thousands_of_groups_stand_at_a_bounded_rate_and_all_do() {
     let settings = ElectionSettings { per_second: 100, burst: 50, ..ElectionSettings::default() };
     let mut elections = Elections::new(ME, settings, at(0));

@@ -276,7 +276,9 @@ async fn a_stalled_disk_is_no_reason_for_suspicion_and_delays_no_other_group() {
 async fn a_peer_that_reads_nothing_makes_senders_wait_and_not_memory_grow() {
     let net: Arc<Net> = Arc::default();
     let (nodes, _) = pair(&net, 1).await;
-    net.set(1, 2, Weather::Late(Duration::from_secs(3_600)));
+    for from in [1, 3] {
+        net.set(from, 2, Weather::Late(Duration::from_secs(3_600)));
+    }
     let mut calls = Vec::new();
     for _ in 0..100 {
         let body = Bytes::from(vec![0; 1 << 20]);

@@ -12,6 +12,13 @@ use super::nodes::*;
 use crate::liveness::Liveness;
 use crate::peer::PeerError;
 
+/// Nodes without a third one that could relay.
+fn two(net: &Arc<Net>) -> Vec<Node> {
+    let nodes: Vec<_> = (1..=2).map(|id| start_in(net, make(id))).collect();
+    nodes.iter().for_each(|node| introduce(node, &[1, 2]));
+    nodes
+}
+
 fn alive(node: &Node, other: i32) -> bool {
     node.peers.liveness(NodeId(other)) == Liveness::Alive
 }
@@ -23,7 +30,7 @@ fn suspected(node: &Node, other: i32) -> bool {
 #[tokio::test(start_paused = true)]
 async fn a_cut_ends_what_is_under_way_and_heals() {
     let net: Arc<Net> = Arc::default();
-    let nodes = three(&net);
+    let nodes = two(&net);
     all_met(&nodes).await;
     let group = Arc::new(fake(1, &[1, 2, 3]));
     nodes[0].groups.insert(group_id(0), Arc::<FakeGroup>::clone(&group));
@@ -37,7 +44,6 @@ async fn a_cut_ends_what_is_under_way_and_heals() {
     assert!(matches!(ended, Err(PeerError::Broken(_))), "{ended:?}");
     assert!(began.elapsed() < Duration::from_secs(1));
     until("both suspect", || suspected(&nodes[0], 2) && suspected(&nodes[1], 1)).await;
-    assert!(alive(&nodes[0], 3) && alive(&nodes[1], 3) && alive(&nodes[2], 1));
     let refused = nodes[0].peers.call(NodeId(2), ECHO, Bytes::new(), Duration::from_secs(1)).await;
     assert!(matches!(refused, Err(PeerError::NotConnected(NodeId(2)))));
 
@@ -50,7 +56,7 @@ async fn a_cut_ends_what_is_under_way_and_heals() {
 #[tokio::test(start_paused = true)]
 async fn a_half_open_connection_is_noticed_within_seconds() {
     let net: Arc<Net> = Arc::default();
-    let nodes = three(&net);
+    let nodes = two(&net);
     all_met(&nodes).await;
     let dialled = net.dialled.load(Ordering::Relaxed);
     let began = Instant::now();
@@ -68,12 +74,12 @@ async fn a_half_open_connection_is_noticed_within_seconds() {
 #[tokio::test(start_paused = true)]
 async fn one_way_is_enough_to_be_suspected() {
     let net: Arc<Net> = Arc::default();
-    let nodes = three(&net);
+    let nodes = two(&net);
     all_met(&nodes).await;
     // Nothing of node 2 reaches node 1; node 2 hears node 1.
     net.set(2, 1, Weather::Eaten);
     until("node 1 suspects", || suspected(&nodes[0], 2)).await;
-    assert!(alive(&nodes[2], 1) && alive(&nodes[2], 2));
+    until("node 2 suspects", || suspected(&nodes[1], 1)).await;
     net.set(2, 1, Weather::Fine);
     all_met(&nodes).await;
 }
@@ -81,7 +87,7 @@ async fn one_way_is_enough_to_be_suspected() {
 #[tokio::test(start_paused = true)]
 async fn repeated_bytes_end_a_connection_and_not_the_peace() {
     let net: Arc<Net> = Arc::default();
-    let nodes = three(&net);
+    let nodes = two(&net);
     all_met(&nodes).await;
     net.set(1, 2, Weather::Repeated);
     until("the connection ends", || !nodes[0].peers.is_connected(NodeId(2))).await;
@@ -105,4 +111,64 @@ async fn a_slow_network_is_no_reason_for_suspicion() {
         assert!((1..=3).all(|id| nodes.iter().all(|node| alive(node, id))));
     }
     assert_eq!(net.dialled.load(Ordering::Relaxed), dialled);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cut_link_is_relayed_before_anybody_is_suspected_and_until_it_heals() {
+    for blocked in [vec![(1, 2)], vec![(1, 2), (2, 1)]] {
+        let net: Arc<Net> = Arc::default();
+        let nodes = three(&net);
+        all_met(&nodes).await;
+        *net.blocked.lock() = blocked;
+        for _ in 0..300 {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            assert!((1..=3).all(|id| nodes.iter().all(|node| alive(node, id))));
+        }
+        let peers = &nodes[0].peers;
+        let answer = peers.call(NodeId(2), ECHO, Bytes::new(), Duration::from_secs(1)).await;
+        assert_eq!(answer.unwrap(), "1 to 2: ");
+        assert_eq!(
+            peers.problems(),
+            [crate::peer::PeerProblem::Relayed { node: NodeId(2), relay: NodeId(3) }]
+        );
+        net.blocked.lock().clear();
+        until("the direct route is used", || peers.problems().is_empty()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_members_are_relayed() {
+    let net: Arc<Net> = Arc::default();
+    let nodes = three(&net);
+    all_met(&nodes).await;
+    for outsider in [make(4), Make { incarnation: 2, ..make(1) }] {
+        let dial = NetDial { net: Arc::clone(&net), me: NodeId(4) };
+        let outsider = start(outsider, Arc::new(dial));
+        let (shared, lane) = (&outsider.peers.shared, ottla_wire::hello::Lane::Relay);
+        assert!(
+            crate::peer::connect::connect(shared, &address(3), Some(NodeId(2)), lane)
+                .await
+                .is_err()
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_cannot_connect_or_be_connected_to_is_replaced() {
+    for blocked in [[(1, 2), (1, 3)], [(2, 1), (3, 1)]] {
+        let net: Arc<Net> = Arc::default();
+        let nodes = three(&net);
+        all_met(&nodes).await;
+        let groups = [1, 2, 3].map(|id| Arc::new(fake(id, &[1, 2, 3])));
+        for (node, group) in nodes.iter().zip(&groups) {
+            group.set_leader(1, 1);
+            node.groups.insert(group_id(0), Arc::<FakeGroup>::clone(group));
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        *net.blocked.lock() = blocked.to_vec();
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert!(!groups[0].leadership.lock().here, "{blocked:?}");
+        let stood = |node: usize| groups[node].elections.load(Ordering::Relaxed) > 0;
+        assert!(stood(1) && !stood(0), "{blocked:?}");
+    }
 }

@@ -45,6 +45,8 @@ pub(super) struct Net {
     weather: Mutex<BTreeMap<(NodeId, NodeId), Weather>>,
     changes: watch::Sender<u64>,
     pub(super) dialled: AtomicUsize,
+    /// Connections that the first node makes to the second carry nothing, as behind a firewall.
+    pub(super) blocked: Mutex<Vec<(i32, i32)>>,
 }
 
 impl Net {
@@ -85,12 +87,13 @@ impl Dial for NetDial {
             if self.net.between(self.me, to) == Weather::Cut {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
+            let port = (self.me.get(), to.get());
             let (mine, near) = tokio::io::duplex(64 << 10);
             let (far, theirs) = tokio::io::duplex(64 << 10);
             let (near_read, near_write) = tokio::io::split(near);
             let (far_read, far_write) = tokio::io::split(far);
-            tokio::spawn(pump(Arc::clone(&self.net), (self.me, to), near_read, far_write));
-            tokio::spawn(pump(Arc::clone(&self.net), (to, self.me), far_read, near_write));
+            tokio::spawn(pump(Arc::clone(&self.net), (self.me, to), port, near_read, far_write));
+            tokio::spawn(pump(Arc::clone(&self.net), (to, self.me), port, far_read, near_write));
             tokio::spawn(accept(peers, theirs));
             Ok(Box::new(mine) as Box<dyn PeerStream>)
         })
@@ -108,6 +111,7 @@ pub(super) async fn accept(peers: Arc<Peers>, mut stream: impl PeerStream) {
 async fn pump(
     net: Arc<Net>,
     (from, to): (NodeId, NodeId),
+    port: (i32, i32),
     mut read: ReadHalf<DuplexStream>,
     mut write: WriteHalf<DuplexStream>,
 ) {
@@ -128,6 +132,7 @@ async fn pump(
         let bytes = &buffer[..len];
         let written = match net.between(from, to) {
             _ if len == 0 => break,
+            _ if net.blocked.lock().contains(&port) => Ok(()),
             Weather::Fine => write.write_all(bytes).await,
             Weather::Eaten => Ok(()),
             Weather::Repeated => write.write_all(&[bytes, bytes].concat()).await,
@@ -440,6 +445,16 @@ impl GroupRpc for FakeGroup {
 
     fn elect(&self) -> BoxFuture<'static, ()> {
         self.elections.fetch_add(1, Ordering::Relaxed);
+        Box::pin(std::future::ready(()))
+    }
+
+    fn step_down(&self, epoch: LeaderEpoch) -> BoxFuture<'static, ()> {
+        *self.leadership.lock() =
+            GroupLeadership { epoch: LeaderEpoch(epoch.get() + 1), leader: None, here: false };
+        Box::pin(std::future::ready(()))
+    }
+
+    fn probe_followers(&self) -> BoxFuture<'static, ()> {
         Box::pin(std::future::ready(()))
     }
 

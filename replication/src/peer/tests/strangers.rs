@@ -105,10 +105,9 @@ async fn a_machine_that_lost_its_power_is_let_in_again() {
         net.set_both(2, other, Weather::Fine);
     }
     let again = start_in(&net, Make { incarnation: 2, ..make(2) });
-    // Others reach it first: it is alive by its answers, though what it replaces is silent.
+    // Others reach it first: it answers, though what it replaces is silent.
     for other in [&nodes[0], &nodes[2]] {
-        let alive = || other.peers.liveness(NodeId(2)) == Liveness::Alive;
-        until("others reach it", || other.peers.is_connected(NodeId(2)) && alive()).await;
+        until("others reach it", || other.peers.is_connected(NodeId(2))).await;
     }
     introduce(&again, &[1, 2, 3]);
     let others = [NodeId(1), NodeId(3)];

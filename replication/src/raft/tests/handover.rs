@@ -173,3 +173,19 @@ fn a_replica_that_was_started_again_keeps_its_word_to_the_leader() {
         assert!(asked(candidate).await && group.may_stand());
     });
 }
+
+#[test]
+fn a_leader_that_steps_down_is_succeeded_and_loses_nothing() {
+    simulate(async {
+        let (cluster, leader, _) = with_heir(27).await;
+        let group = cluster.group(leader);
+        let (epoch, end) = (group.leadership().epoch, group.partition().log_end());
+        group.step_down(epoch).await;
+        assert!(!group.partition().is_leader());
+        let next = cluster.group(cluster.leader().await);
+        assert!(next.leadership().epoch > epoch);
+        assert_eq!(next.partition().high_watermark(), end);
+        next.step_down(epoch).await;
+        assert!(next.leadership().here, "a late request of an earlier epoch changes nothing");
+    });
+}

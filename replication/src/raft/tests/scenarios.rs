@@ -399,14 +399,15 @@ fn a_replica_that_lives_and_lags_leaves_the_isr_until_it_has_caught_up() {
         let leader = cluster.leader().await;
         let slow = cluster.nodes[(leader + 1) % 3].id;
         let group = cluster.group(leader);
+        let isr = std::cell::RefCell::new(Vec::new());
         // As long as something comes, it is always behind; asked as often as heartbeats do, or nearly.
         let in_sync_after = async |seconds: usize| {
             for second in 0..seconds {
                 cluster.produce(leader, &format!("v{second}")).await;
-                let _looked = group.isr(Duration::MAX, &[]);
+                isr.replace_with(|before| group.isr(Duration::MAX, before));
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
-            group.isr(Duration::MAX, &[]).contains(&slow.node)
+            group.isr(Duration::MAX, &isr.borrow()).contains(&slow.node)
         };
         assert!(in_sync_after(2).await);
         cluster.net.with(|links| links.slow.insert(slow));

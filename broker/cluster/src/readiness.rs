@@ -1,0 +1,57 @@
+//! Whether this broker's replicas have caught up since it started, for `/readyz`.
+//!
+//! Owns: which replicas readiness waits for. Never: who is in sync; leaders decide that.
+//!
+//! Invariant: a partition without a live majority is not waited for, so brokers that start one after another,
+//! each once the one before is ready, cannot wait for each other.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::leaders::Leaders;
+
+/// Remembers that the replicas have caught up. Later lag does not make a broker unready: under a heavy load
+/// that could take every broker out of service at once.
+#[derive(Debug, Default)]
+pub struct CatchUp(AtomicBool);
+
+impl CatchUp {
+    /// Whether every replica here has been in the ISR since the start, or since this broker was last isolated.
+    pub fn is_done(&self, leaders: &Leaders) -> bool {
+        let Some(cluster) = leaders.cluster() else { return true };
+        if leaders.is_isolated() {
+            self.0.store(false, Ordering::Relaxed);
+            return false;
+        }
+        if self.0.load(Ordering::Relaxed) {
+            return true;
+        }
+        let (me, image) = (cluster.me, leaders.image());
+        let mut others =
+            image.brokers().map(|broker| broker.registration.id).filter(|id| *id != me);
+        if others.any(|node| cluster.hears(node) && !cluster.peers.has_told(node)) {
+            return false;
+        }
+        let mut all_have_leaders = true;
+        for topic in image.topics() {
+            for (index, partition) in topic.iter() {
+                // A reassignment may take hours, and a replica on a failed disk never catches up.
+                let is_expected = partition.replicas.contains(&me)
+                    && !partition.adding.contains(&me)
+                    && !image.offline_replicas(partition).contains(&me);
+                if !is_expected {
+                    continue;
+                }
+                let view = leaders.view(topic.id, index, partition);
+                // During an election the last ISR counts.
+                let alive = partition.replicas.iter().filter(|node| cluster.hears(**node)).count();
+                if alive * 2 > partition.replicas.len() && !view.isr.contains(&me) {
+                    return false;
+                }
+                all_have_leaders &= view.leader.is_some();
+            }
+        }
+        let is_unfenced = image.broker(me).is_none_or(|broker| !broker.fenced);
+        self.0.store(all_have_leaders && is_unfenced, Ordering::Relaxed);
+        is_unfenced
+    }
+}

@@ -1,0 +1,111 @@
+//! Carries a link through a third node while the direct route between two nodes is cut.
+//!
+//! Owns: when a link changes its route, and copying the bytes of other nodes' links. Never: reads those bytes.
+//!
+//! Without a relay, two nodes that both reach a majority but not each other disagree on who leads, the
+//! controller fences a working broker, and coordinators cannot reach partition leaders. With one, nothing above
+//! the links notices the cut.
+
+use std::time::Duration;
+
+use ottla_protocol::model::NodeId;
+use ottla_wire::error::LinkError;
+use ottla_wire::hello::{Hello, Lane};
+
+use super::connect::{Connected, connect, connect_via};
+use super::dial::PeerStream;
+use super::shared::{Pulse, Shared};
+use crate::liveness::Liveness;
+
+/// Between attempts to find a relay, at most, and between checks of the direct route.
+const RETRY_MAX: Duration = Duration::from_secs(2);
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// Waits until `node` is silent on the direct route and answers through another node, which is returned.
+pub(super) async fn find(shared: &Shared, node: NodeId, pulse: &Pulse) -> (NodeId, Connected) {
+    let beat = shared.settings.heartbeat_every;
+    // Early enough that the new route stands before the node is suspected.
+    let timeout = shared.settings.liveness.suspect_after * 2 / 5;
+    let is_cut = || shared.unanswered_for(pulse) >= timeout && !pulse.refuses();
+    let mut failures = 0;
+    loop {
+        let backoff = (beat * 2).saturating_mul(1 << (failures / 4).min(4)).min(RETRY_MAX);
+        tokio::time::sleep_until(shared.next_beat(backoff)).await;
+        if !is_cut() {
+            failures = 0;
+            continue;
+        }
+        let mut relays = shared.addresses.nodes();
+        relays.retain(|relay| *relay != node && is_direct(shared, *relay));
+        let Some(&relay) = relays.get(failures % relays.len().max(1)) else { continue };
+        failures += 1;
+        if let Ok(connected) = connect_via(shared, relay, node, Lane::Requests).await {
+            // A node that was only paused answers on both routes at once. Its heartbeats cannot tell the routes
+            // apart, so only an answer on the direct connection counts here.
+            let answers = pulse.answers();
+            tokio::time::sleep(beat * 5 / 4).await;
+            if pulse.answers() == answers {
+                return (relay, connected);
+            }
+        }
+    }
+}
+
+/// Waits until `node` can be reached directly again.
+pub(super) async fn healed(shared: &Shared, node: NodeId) -> Connected {
+    loop {
+        tokio::time::sleep(RETRY_MAX).await;
+        if let Some(address) = shared.addresses.address(node)
+            && let Ok(connected) = connect(shared, &address, Some(node), Lane::Requests).await
+        {
+            return connected;
+        }
+    }
+}
+
+fn is_direct(shared: &Shared, node: NodeId) -> bool {
+    shared.liveness(node) == Liveness::Alive && shared.pulse(node).relay().is_none()
+}
+
+/// Connects to the node that `hello` asks to be relayed to.
+///
+/// # Errors
+/// Both ends must be live members of this cluster, so a caller chooses no address of its own.
+pub(super) async fn open(shared: &Shared, hello: &Hello) -> Result<Box<dyn PeerStream>, LinkError> {
+    let is_member = hello.from.cluster.is_some()
+        && hello.from.cluster == shared.info().cluster
+        && shared.has_met(&hello.from)
+        && shared.liveness(hello.from.node) == Liveness::Alive;
+    let target = hello.to.filter(|to| is_member && is_direct(shared, *to));
+    let address = target.and_then(|to| shared.addresses.address(to)).ok_or(LinkError::NoRoute)?;
+    let limit = shared.settings.liveness.suspect_after;
+    let dialled = tokio::time::timeout(limit, shared.dial.dial(&address)).await;
+    Ok(dialled.map_err(|_| LinkError::ConnectTimeout(limit))??)
+}
+
+/// Copies bytes in both directions until either end closes or is suspected.
+pub(super) async fn carry(
+    shared: &Shared,
+    hello: &Hello,
+    mut caller: Box<dyn PeerStream>,
+    mut target: Box<dyn PeerStream>,
+) -> LinkError {
+    let ends = [Some(hello.from.node), hello.to];
+    let lost = async {
+        while ends.iter().flatten().all(|node| shared.liveness(*node) == Liveness::Alive) {
+            tokio::time::sleep_until(shared.next_beat(shared.settings.heartbeat_every)).await;
+        }
+    };
+    let copying = tokio::io::copy_bidirectional_with_sizes(
+        &mut caller,
+        &mut target,
+        BUFFER_BYTES,
+        BUFFER_BYTES,
+    );
+    tokio::select! {
+        biased;
+        () = shared.stopped() => LinkError::Stopping,
+        () = lost => LinkError::NoRoute,
+        copied = copying => copied.err().map_or(LinkError::Ended, LinkError::Io),
+    }
+}
