@@ -80,7 +80,7 @@ class Node:
             "log.segment.bytes": 1 << 20,
             "group.initial.rebalance.delay.ms": 0, **more,
         }
-        self.command = network.prefix(n) + [ottla, "serve"] + [w for k, v in settings.items() for w in ("--set", f"{k}={v}")]
+        self.command = network.prefix(n) + [ottla, "serve"] + [w for k, v in settings.items() if v is not None for w in ("--set", f"{k}={v}")]
 
     def start(self):
         with open(self.log, "ab") as log:
