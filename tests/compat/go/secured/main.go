@@ -1,4 +1,4 @@
-// franz-go through TLS with a password: writes a record and reads it. Usage: secured BOOTSTRAP CA MECHANISM TOPIC.
+// franz-go through TLS with a password: writes a record and reads it. Usage: secured BOOTSTRAP CA MECHANISM TOPIC VALUE.
 package main
 
 import (
@@ -45,7 +45,7 @@ func main() {
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	must(client.ProduceSync(ctx, kgo.StringRecord("franz-go")).FirstErr())
+	must(client.ProduceSync(ctx, kgo.StringRecord(os.Args[5])).FirstErr())
 	fetched := client.PollFetches(ctx)
 	must(fetched.Err())
 	fmt.Println(string(fetched.Records()[0].Value))
