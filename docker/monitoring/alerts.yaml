@@ -12,6 +12,11 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations: {summary: "{{ $value }} active controllers, where there must be one: see `ottla cluster quorum`"}
+      - alert: OttlaVoterMissing
+        expr: max(ottla_metadata_voters_missing) > 0
+        for: 10m
+        labels: {severity: page}
+        annotations: {summary: "{{ $value }} metadata voters are down or have lost their disk: see `ottla cluster quorum`"}
       - alert: OttlaPartitionsOffline
         expr: sum(kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m

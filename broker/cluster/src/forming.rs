@@ -72,6 +72,12 @@ impl Former<'_> {
             let formation = match decide(me, &round) {
                 Verdict::Refuse(reason) => return Err(FormingError::Refused(reason)),
                 Verdict::Form(voters) => {
+                    if let Some(own) = self.file.lost_metadata_disk()? {
+                        return Err(FormingError::Refused(format!(
+                            "log.dirs holds data of cluster {own}, and no listed controller has its metadata: \
+                             mount the first log directory, or empty all of them"
+                        )));
+                    }
                     if let Some(reason) = &self.refusal {
                         return Err(FormingError::Refused(reason.clone()));
                     }
@@ -85,6 +91,15 @@ impl Former<'_> {
                     Some(Formation { cluster_id, voters, closed: self.closes })
                 }
                 Verdict::Join(formation) => {
+                    if let Some(own) = self.file.lost_metadata_disk()?
+                        && own != formation.cluster_id
+                    {
+                        return Err(FormingError::Refused(format!(
+                            "log.dirs holds data of cluster {own}, and the listed controllers belong to cluster {}: \
+                             list the right controllers, or empty log.dirs",
+                            formation.cluster_id
+                        )));
+                    }
                     tracing::info!(
                         cluster_id = formation.cluster_id,
                         "this node joins the cluster"

@@ -88,6 +88,7 @@ impl IdentityFile {
     ) -> Result<Identity, IdentityError> {
         let mut identity = self.read_file()?;
         let mut kept_alone = None;
+        let (has_log, lost_log) = (self.has_metadata_log()?, self.lost_metadata_disk()?.is_some());
         for dir in &self.dirs {
             let key = dir.display().to_string();
             let io = |error: &dyn std::fmt::Display| IdentityError::Io {
@@ -97,7 +98,7 @@ impl IdentityFile {
             let meta = MetaProperties::read(&*self.fs, dir).map_err(|error| io(&error))?;
             if let Some(meta) = meta {
                 if identity.formation.is_none() {
-                    if first.is_none() && !is_blank(&*self.fs, dir, &meta) {
+                    if first.is_none() && !lost_log && !is_blank(&*self.fs, dir, &meta) {
                         let (path, cluster) = (dir.clone(), meta.cluster_id);
                         return Err(IdentityError::KeptAlone { path, cluster });
                     }
@@ -106,6 +107,10 @@ impl IdentityFile {
                 if let Some(id) = meta.directory_id {
                     identity.directories.insert(key, id.as_u128());
                 }
+            } else if has_log {
+                // Directories are marked before the metadata log is created, so this one was replaced. Under its
+                // former id its replicas could vote twice.
+                identity.directories.insert(key, new_id().as_u128());
             } else {
                 identity.directories.entry(key).or_insert_with(|| new_id().as_u128());
             }
@@ -127,6 +132,24 @@ impl IdentityFile {
             let meta = MetaProperties::read(&*self.fs, dir).ok()??;
             is_blank(&*self.fs, dir, &meta).then_some(meta.cluster_id)
         })
+    }
+
+    fn has_metadata_log(&self) -> Result<bool, IdentityError> {
+        let path = self.metadata_dir()?.join(format!("{METADATA_TOPIC}-0"));
+        self.fs.exists(&path).map_err(|error| IdentityError::Io { path, error })
+    }
+
+    /// The cluster id in the other directories, if the one with the metadata log was replaced. Such a node may
+    /// join that cluster and must not form one.
+    pub(crate) fn lost_metadata_disk(&self) -> Result<Option<String>, IdentityError> {
+        let mut used = self.dirs.iter().map(|dir| {
+            let meta = MetaProperties::read(&*self.fs, dir).ok()??;
+            (!is_blank(&*self.fs, dir, &meta)).then_some(meta.cluster_id)
+        });
+        if used.next().flatten().is_some() || self.has_metadata_log()? {
+            return Ok(None);
+        }
+        Ok(used.flatten().next())
     }
 
     /// The directory that holds the metadata log, or will: as for everybody, the first.

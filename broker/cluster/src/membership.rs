@@ -13,10 +13,10 @@ use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::stop::Stopping;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::MonoTime;
+use ottla_protocol::model::{MonoTime, Offset};
 use ottla_replication::peer::{PeerProblem, Refusal};
 
-use crate::command::{Beat, Follower, Going, Order, OrderAnswer};
+use crate::command::{Beat, Done, Follower, Going, Order, OrderAnswer};
 use crate::orders::Orders;
 use crate::{Cluster, ORDER};
 
@@ -35,6 +35,8 @@ const RETRY_EVERY: Duration = Duration::from_millis(100);
 const BEAT_EVERY_MAX: Duration = Duration::from_millis(500);
 /// How long one that may vote asks for the metadata log before it goes on without an answer.
 const VOTER_ASKS_FOR: Duration = Duration::from_secs(1);
+/// How long a start on a new disk waits for its vote. A controller of an older release never moves it.
+const VOTE_WITHIN: Duration = Duration::from_secs(5);
 /// Between two lines about what is waited for.
 const SAY_EVERY: Duration = Duration::from_secs(5);
 
@@ -92,12 +94,28 @@ impl Membership {
         self.register().await?;
         loop {
             match self.beat(Going::On).await {
-                Some(OrderAnswer::Beaten { fenced: false }) => return Ok(()),
+                Some(OrderAnswer::Beaten { fenced: false }) => break,
                 // Another controller does not know what the last one had not committed.
                 Some(OrderAnswer::Refused { .. }) => self.register().await?,
                 // What it lacks may never come by itself.
                 Some(_) => self.follow().await?,
                 None => {}
+            }
+            self.pause().await;
+        }
+        self.await_vote().await;
+        Ok(())
+    }
+
+    /// Delays readiness while this node's vote is on its former disk: an operator takes "ready" as the signal
+    /// to work on the next node.
+    async fn await_vote(&self) {
+        let group = &self.parts.cluster.metadata;
+        let (me, deadline) = (group.replica(), self.parts.clock.now().mono.plus(VOTE_WITHIN));
+        let is_pending = || group.membership().voter_ids().any(|of| of.node == me.node && of != me);
+        while is_pending() && self.parts.clock.now().mono < deadline {
+            if self.epoch.load(Ordering::Acquire) >= 0 {
+                self.beat(Going::On).await;
             }
             self.pause().await;
         }
@@ -117,6 +135,7 @@ impl Membership {
             self.waiting(&mut said, text);
             self.pause().await;
         }
+        self.await_vote().await;
         Ok(())
     }
 
@@ -139,13 +158,15 @@ impl Membership {
         loop {
             // Who votes since it was let in once, and leads before it has asked, has nobody to ask.
             if cluster.controller().here {
+                self.parts.metadata.load_at(Offset::ZERO);
                 return Ok(());
             }
             let order = serde_json::to_vec(&Order::Follow(follower.clone())).unwrap_or_default();
             for node in ottla_replication::peer::AddressBook::nodes(&*cluster.addresses) {
                 let body = bytes::Bytes::from(order.clone());
                 let called = cluster.peers.call(node, ORDER, body, ORDER_WITHIN).await;
-                if called.is_ok() {
+                if let Ok(answer) = called {
+                    self.followed(&answer);
                     return Ok(());
                 }
             }
@@ -154,7 +175,8 @@ impl Membership {
             for address in listed.iter().filter(|address| **address != follower.address) {
                 let body = bytes::Bytes::from(order.clone());
                 let called = cluster.peers.call_at(address, ORDER, body, ORDER_WITHIN).await;
-                if called.is_ok() {
+                if let Ok((_, answer)) = called {
+                    self.followed(&answer);
                     return Ok(());
                 }
             }
@@ -162,6 +184,12 @@ impl Membership {
             self.waiting(&mut said, "no controller lets this node follow the metadata yet");
             self.pause().await;
         }
+    }
+
+    /// The controller's response says where the metadata log ends.
+    fn followed(&self, answer: &[u8]) {
+        let end = serde_json::from_slice::<Done>(answer).map_or(0, |done| done.offset);
+        self.parts.metadata.load_at(Offset(end));
     }
 
     async fn register(&self) -> Result<(), MembershipError> {
@@ -242,6 +270,11 @@ impl Membership {
         while stopping.pause(&self.parts.clock, every).await.is_continue() {
             let refused = match self.beat(Going::On).await {
                 Some(OrderAnswer::Refused { code, message }) => Some((code, message)),
+                // If it was unregistered during a network cut, the metadata log no longer comes here.
+                Some(OrderAnswer::Beaten { fenced: true }) => {
+                    let _retried = tokio::time::timeout(BEAT_WITHIN, self.ask_to_follow()).await;
+                    None
+                }
                 _ => None,
             };
             if let Some((code, message)) = refused {

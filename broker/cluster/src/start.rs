@@ -16,7 +16,7 @@ use ottla_platform::memory::MemoryShares;
 use ottla_platform::random::RandomSource;
 use ottla_platform::sockets::BoundListener;
 use ottla_platform::stop::Stopping;
-use ottla_protocol::model::{NodeId, Uuid};
+use ottla_protocol::model::{NodeId, Offset, Uuid};
 use ottla_replication::peer::{Dial, Groups, PeerParts, PeerSettings, Peers};
 use ottla_replication::raft::{Group, GroupParts, ReplicaId, tell_driver};
 use ottla_replication::replicas::{NodeIdentity, OpenError, Replicas};
@@ -275,6 +275,9 @@ impl Base {
         let metadata = MetadataService::open_one_of_several(&replicas, parts)?;
         let (group, voter) =
             metadata_group(&metadata, &replicas, &peers, &local, formation, me).await?;
+        if !voter && !replicas.is_fresh() && metadata.partition().log_end() == Offset::ZERO {
+            metadata.defer_loading();
+        }
         metadata.join(Arc::clone(&group));
         let follower = Follower {
             node: me.0,

@@ -4,6 +4,8 @@
 //! Never: whether that is allowed (`coordinator::metadata::Quorum`). Invariants: one change at a time; a node
 //! votes only once it has all of the log, so that its vote costs no time.
 
+mod replacement;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +21,7 @@ use ottla_protocol::model::{MonoTime, NodeId, TopicPartition};
 use ottla_replication::raft::{Group, GroupError, Removed, ReplicaId};
 use ottla_replication::replicas::Replicas;
 
+use self::replacement::Step;
 use crate::Cluster;
 
 /// A follower that had everything this recently may vote.
@@ -159,13 +162,27 @@ impl Voters {
             .broker(key.node)
             .is_some_and(|broker| broker.registration.directories.contains(&key.directory));
         // One that has just come may not have registered yet.
-        let follows = has_all(&cluster.metadata, key, self.clock.now().mono);
+        let follows =
+            cluster.hears(key.node) && has_all(&cluster.metadata, key, self.clock.now().mono);
         // An emptied disk: what voted from there had everything a moment ago, and is no more.
         let emptied = cluster.peers.has_directory(key.node, key.directory) == Some(false);
         let then = if !emptied && (in_use || follows) { Removed::Stay } else { Removed::Go };
         tracing::info!(voter = %key, ?then, "a node leaves the voters on the metadata");
         let gone = BTreeSet::from([replica(key)]);
         committed(cluster.metadata.remove_voters(gone, then)).await
+    }
+
+    /// Stops replicating the metadata to a broker that was unregistered. A voter is not affected.
+    pub async fn remove_observer(&self, node: NodeId) {
+        let Some(cluster) = self.cluster.as_ref().filter(|of| !of.hears(node)) else { return };
+        let _turn = cluster.voter_change.lock().await;
+        let gone: BTreeSet<ReplicaId> =
+            cluster.metadata.membership().learner_ids().filter(|of| of.node == node).collect();
+        if !gone.is_empty()
+            && let Err(error) = committed(cluster.metadata.remove_learners(gone)).await
+        {
+            tracing::warn!(%node, %error, "the broker remains an observer; repeat `ottla broker remove`");
+        }
     }
 
     /// Where controllers reach the node: as the request says, or as the node registered. The name of the
@@ -238,6 +255,58 @@ pub(crate) fn left_half_done(
         }
         drop(turn);
     })
+}
+
+/// The next membership change that a replaced disk needs, on the active controller.
+pub(crate) fn replace_disk(cluster: &Cluster) -> Option<impl Future<Output = ()> + Send + 'static> {
+    if !cluster.controller().here || cluster.metadata.is_changing() {
+        return None;
+    }
+    let group = Arc::clone(&cluster.metadata);
+    let membership = group.membership();
+    let mut voters: BTreeSet<ReplicaId> = membership.voter_ids().collect();
+    let learners: Vec<ReplicaId> = membership.learner_ids().collect();
+    let caught_up = |ReplicaId { node, directory }| {
+        has_all(&group, VoterKey { node, directory }, group.now().mono)
+    };
+    let step = replacement::next_step(&voters, &learners, |of| exists(cluster, of), caught_up)?;
+    let turn = Arc::clone(&cluster.voter_change).try_lock_owned().ok()?;
+    Some(async move {
+        // An operator's change may have ended between the decision and the lock.
+        if group.membership() != membership {
+            return;
+        }
+        let changed = match step {
+            Step::RemoveLearner(gone) => group.remove_learners(BTreeSet::from([gone])).await,
+            Step::Replace { old, new } => {
+                voters.remove(&old);
+                voters.insert(new);
+                group.change_voters(voters).await.inspect(|()| {
+                    tracing::info!(%old, %new, "moved a metadata vote to the node's new disk");
+                })
+            }
+        };
+        if let Err(error) = changed {
+            tracing::debug!(?step, %error, "the metadata quorum is unchanged; retrying");
+        }
+        drop(turn);
+    })
+}
+
+/// Whether a replica's node still has its directory; `None` while the node is not connected.
+fn exists(cluster: &Cluster, replica: ReplicaId) -> Option<bool> {
+    if replica.node == cluster.me {
+        return Some(replica == cluster.metadata.replica());
+    }
+    cluster.peers.has_directory(replica.node, replica.directory)
+}
+
+/// How many voters this node does not hear, or knows to have lost their disk.
+#[must_use]
+pub fn missing(cluster: &Cluster) -> usize {
+    let is_missing =
+        |of: &ReplicaId| !cluster.hears(of.node) || exists(cluster, *of) == Some(false);
+    cluster.metadata.membership().voter_ids().filter(is_missing).count()
 }
 
 /// Openraft lets go of leaders that leave a group, and of none that stays as a learner.

@@ -122,6 +122,8 @@ pub struct MetadataService {
     logs_changes: AtomicBool,
     /// The end of the published image, for those who wait for it.
     applied: watch::Sender<Offset>,
+    /// How much must be committed before the first image is loaded; `None` until that is known.
+    first_image: watch::Sender<Option<Offset>>,
     /// How many changes were committed here, and what that took in all.
     commits: Mutex<(u64, Duration)>,
     /// Keeps the log together with others; empty where this node keeps it alone.
@@ -166,6 +168,7 @@ impl MetadataService {
         Ok(Arc::new(Self {
             log,
             applied: watch::channel(image.end()).0,
+            first_image: watch::channel(Some(Offset::ZERO)).0,
             commits: Mutex::default(),
             group: OnceLock::new(),
             image: RwLock::new(Arc::new(image)),
@@ -213,10 +216,38 @@ impl MetadataService {
         let _first = self.group.set(group);
     }
 
+    /// Loads no image before [`Self::load_at`]. For a node that has partitions and gets the metadata log from
+    /// its beginning: acting on old images, it would remove replicas that it holds today.
+    pub fn defer_loading(&self) {
+        self.first_image.send_replace(None);
+    }
+
+    /// Ends [`Self::defer_loading`] once everything below `end` is committed here.
+    pub fn load_at(&self, end: Offset) {
+        self.first_image.send_modify(|first| *first = first.or(Some(end)));
+    }
+
+    async fn may_load(&self) {
+        let mut first = self.first_image.subscribe();
+        let end = first.wait_for(Option::is_some).await.ok().and_then(|end| *end);
+        loop {
+            let committed = self.partition().high_watermark();
+            if Some(committed) >= end {
+                return;
+            }
+            self.log.grown_beyond(committed).await;
+        }
+    }
+
     /// Applies what the group commits, until the broker stops.
     pub async fn follow(self: Arc<Self>, mut stopping: Stopping) {
         /// After the log could not be read.
         const RETRY: Duration = Duration::from_secs(1);
+        tokio::select! {
+            biased;
+            () = stopping.stopped() => return,
+            () = self.may_load() => {}
+        }
         loop {
             if let Err(error) = self.catch_up().await {
                 tracing::error!(%error, "metadata is not applied");

@@ -29,10 +29,15 @@ impl ApiHandler for UnregisterBroker {
             let text = format!("Broker {id} is alive: stop it before it is taken out");
             return Reply::message(refused(ErrorCode::InvalidRequest, Some(text)));
         }
-        let controller = ctx.controller();
+        let (controller, services) = (ctx.controller(), ctx.services.clone());
         Reply::staged(async move {
             let command = UnregisterBrokerCommand { id };
-            match controller.submit(command).await {
+            let unregistered = controller.submit(command).await;
+            // Also if it was not registered: a repeated request completes an interrupted one.
+            if unregistered.is_ok() {
+                services.voters.remove_observer(id).await;
+            }
+            match unregistered {
                 Ok(Ok(())) => UnregisterBrokerResponse::default().with_error_message(None),
                 Ok(Err(error)) => refused(error.code(), error.message()),
                 Err(code) => refused(code, None),

@@ -67,6 +67,10 @@ impl Rates {
         ] {
             out.gauge(&name(of), help, value);
         }
+        let help = "Metadata voters that this node does not hear, or whose disk is gone";
+        let missing =
+            services.cluster().map_or(0, |cluster| crate::cluster::voters::missing(cluster));
+        out.gauge("ottla_metadata_voters_missing", help, missing);
         self.encode_rates(out, services, state == "leader");
         encode_links(out, services);
     }

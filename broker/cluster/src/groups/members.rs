@@ -108,6 +108,11 @@ fn look(
     {
         under_way.begin(METADATA_GROUP, change);
     }
+    if !under_way.groups.contains(&METADATA_GROUP)
+        && let Some(change) = voters::replace_disk(cluster)
+    {
+        under_way.begin(METADATA_GROUP, change);
+    }
     // Members change by steps of this task, and what is wanted by the metadata.
     let basis = Some((image.end(), cluster.groups.changes()));
     if under_way.settled == basis {
