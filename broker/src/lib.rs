@@ -33,6 +33,7 @@ mod wiring;
 pub use loggers::LogFilter;
 pub use ottla_backup::{list_all as list_objects, report as backup, status as backup_status};
 use ottla_broker_cluster as cluster;
+pub use ottla_broker_cluster::recovery;
 use ottla_broker_coordinators as coordinators;
 use ottla_broker_maintenance as maintenance;
 use ottla_broker_metadata as metadata;

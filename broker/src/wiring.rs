@@ -46,6 +46,7 @@ pub use self::preflight::check;
 use crate::access::{Access, AccessError};
 use crate::cluster::directory_failures::Early;
 use crate::cluster::groups;
+use crate::cluster::identity::IdentityFile;
 use crate::cluster::leader_log;
 use crate::cluster::membership::{Membership, MembershipError};
 use crate::cluster::producer_ids::ProducerIds;
@@ -216,16 +217,41 @@ impl Broker {
         Box::pin(Self::start_with(options, faults, store))
     }
 
+    /// A node that learns of a recovery while it starts begins again, with new links and no old metadata.
     async fn start_with(
         options: BrokerOptions,
         faults: Option<Arc<Faults>>,
         store: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Self, StartError> {
-        let configuration = Configuration::of(options.config)?;
+        loop {
+            let configuration = Configuration::of(options.config.clone())?;
+            let (fs, dirs) = storage(&options.storage, &configuration.broker);
+            let file = IdentityFile::new(Arc::clone(&fs), dirs.clone());
+            let known = file.recoveries().unwrap_or(u32::MAX);
+            let start = Self::start_once(
+                (options.clone(), configuration),
+                (fs, dirs),
+                faults.clone(),
+                store.clone(),
+            );
+            let started = Box::pin(start).await;
+            if started.is_ok() || !file.recoveries().is_ok_and(|now| now > known) {
+                return started;
+            }
+            tracing::info!("the cluster was recovered from another node; joining it");
+        }
+    }
+
+    async fn start_once(
+        (options, configuration): (BrokerOptions, Configuration),
+        (fs, dirs): (Arc<dyn FileSystem>, Vec<PathBuf>),
+        faults: Option<Arc<Faults>>,
+        store: Option<Arc<dyn ObjectStore>>,
+    ) -> Result<Self, StartError> {
         let clock = options.clock.unwrap_or_else(SystemClock::shared);
         let random = Arc::new(RandomSource::seeded(options.seed.unwrap_or_else(entropy)));
         let node_id = NodeId(configuration.broker.node.node_id);
-        let ((fs, dirs), host) = (storage(&options.storage, &configuration.broker), options.host);
+        let host = options.host;
         let machine = Machine { clock: Arc::clone(&clock), host: host.clone() };
         let Preflight { access, tier } =
             Preflight::run(&configuration.broker, &machine, (&fs, &dirs), store)?;

@@ -1,10 +1,11 @@
 //! `ottla cluster`: the whole in one view, and whether it is well.
 //!
-//! Owns: `cluster info` and the verdict of `cluster health`. Never: changes anything (`cluster quorum` and
-//! `cluster restore` may, and `cluster secret` makes a file).
+//! Owns: `cluster info` and the verdict of `cluster health`. Never: changes anything (`cluster quorum`,
+//! `cluster recover` and `cluster restore` may, and `cluster secret` makes a file).
 //! Invariant: the verdict follows from what brokers answered, and is decided by pure functions.
 
 mod quorum;
+mod recover;
 mod replication;
 mod restore;
 mod secret;
@@ -22,6 +23,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use self::quorum::QuorumArgs;
+use self::recover::RecoverArgs;
 use self::restore::RestoreArgs;
 use self::secret::SecretArgs;
 use crate::context::Context;
@@ -37,6 +39,8 @@ pub(crate) enum ClusterCommand {
     Health,
     /// Show who keeps the cluster's metadata and how far each is; exit code 3 without a majority in step
     Quorum(QuorumArgs),
+    /// On a stopped node: continue from its data after most controllers are lost for good
+    Recover(RecoverArgs),
     /// Give an empty cluster what a lost one had, from the object store of its second tier
     Restore(RestoreArgs),
     /// Make the secret by which the brokers of a cluster know each other
@@ -81,6 +85,7 @@ impl ClusterCommand {
             Self::Info => "cluster info",
             Self::Health => "cluster health",
             Self::Quorum(args) => args.name(),
+            Self::Recover(_) => recover::NAME,
             Self::Restore(_) => "cluster restore",
             Self::Secret(_) => "cluster secret",
         }
@@ -91,6 +96,7 @@ impl ClusterCommand {
             Self::Info => CLUSTER,
             Self::Health => FINDINGS,
             Self::Quorum(_) => quorum::COLUMNS,
+            Self::Recover(_) => recover::COLUMNS,
             Self::Restore(_) => restore::COLUMNS,
             Self::Secret(_) => secret::COLUMNS,
         }
@@ -101,6 +107,7 @@ impl ClusterCommand {
             Self::Info => info(context).await,
             Self::Health => health(context).await,
             Self::Quorum(args) => args.run(context).await,
+            Self::Recover(args) => recover::run(context, args).await,
             Self::Restore(args) => restore::run(context, args).await,
             Self::Secret(args) => secret::run(args),
         }

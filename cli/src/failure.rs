@@ -126,7 +126,8 @@ impl From<ClientError> for Failure {
                 failure.fix("check the port: an HTTP or TLS port answers like this")
             }
             ClientError::NoMajority { .. } => {
-                failure.fix("start them; until then nothing can be created, moved or set")
+                failure.fix("start them; until then nothing can be created, moved or set. If their disks are lost for \
+                 good, run `ottla cluster recover` on a surviving node")
             }
             ClientError::TimedOut { .. } => {
                 failure.fix("raise --timeout, or ask `ottla doctor` which step hangs")

@@ -409,6 +409,11 @@ fn rows_of<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Vec<serde_jso
 /// Unclean elections of those that have no leader, or one that can acknowledge nothing.
 async fn give_up(context: &Context, args: &ElectArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
+    // Without a controller nobody is fenced or elected, and the metadata below is out of date.
+    if let Some(lost) = ottla_client::quorum::describe(&client).await.ok().and_then(|of| of.lost())
+    {
+        return Err(lost.into());
+    }
     let (found, mut failures) = named(&client, &args.topics).await?;
     let wanted: Vec<Partition> = found
         .into_iter()

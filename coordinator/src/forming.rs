@@ -32,6 +32,65 @@ pub struct Formation {
     /// until somebody closes them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub closed: bool,
+    /// The last recovery from a lost majority. After one, `voters` is only a source of addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Recovery>,
+}
+
+/// A restart of the metadata quorum from one node's log (`ottla cluster recover`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recovery {
+    /// Counts the cluster's recoveries from 1.
+    pub number: u32,
+    /// The survivor's metadata directory.
+    pub directory: u128,
+    /// The nodes that were given up. Empty on a node that learned of the recovery from a link id.
+    pub lost: Vec<i32>,
+}
+
+/// Separates the cluster id from the recovery in a link id.
+const RECOVERY_MARK: &str = "+recovery.";
+
+impl Formation {
+    /// The cluster id that brokers show each other. A recovery changes it, so nodes with the metadata from
+    /// before cannot connect, whichever release they run. Clients keep seeing `cluster_id`.
+    #[must_use]
+    pub fn link_id(&self) -> String {
+        match &self.recovery {
+            None => self.cluster_id.clone(),
+            Some(of) => {
+                format!("{}{RECOVERY_MARK}{}.{:x}", self.cluster_id, of.number, of.directory)
+            }
+        }
+    }
+
+    /// How often the cluster was recovered.
+    #[must_use]
+    pub fn recoveries(&self) -> u32 {
+        self.recovery.as_ref().map_or(0, |recovery| recovery.number)
+    }
+}
+
+impl Recovery {
+    /// The later recovery, if two link ids are of one cluster before and after it. `None` for different
+    /// clusters, and for two survivors that were recovered independently.
+    #[must_use]
+    pub fn between(one: &str, other: &str) -> Option<Self> {
+        fn parse(id: &str) -> Option<(&str, u32, u128)> {
+            let Some((cluster, rest)) = id.rsplit_once(RECOVERY_MARK) else {
+                return Some((id, 0, 0));
+            };
+            let (number, directory) = rest.split_once('.')?;
+            Some((cluster, number.parse().ok()?, u128::from_str_radix(directory, 16).ok()?))
+        }
+        let (one, other) = (parse(one)?, parse(other)?);
+        let (_, number, directory) = one.max(other);
+        (one.0 == other.0 && one.1 != other.1).then_some(Self {
+            number,
+            directory,
+            lost: Vec::new(),
+        })
+    }
 }
 
 /// What a node says of itself.
@@ -131,8 +190,8 @@ fn joined(answered: &BTreeMap<&str, &Answer>) -> Option<Verdict> {
                     known.cluster_id, formation.cluster_id
                 )));
             }
-            Some(_) => {}
-            None => found = Some((address, formation)),
+            Some((_, known)) if known.recoveries() >= formation.recoveries() => {}
+            _ => found = Some((address, formation)),
         }
     }
     found.map(|(_, formation)| Verdict::Join(formation.clone()))

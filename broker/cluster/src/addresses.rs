@@ -18,12 +18,24 @@ use parking_lot::RwLock;
 struct Sources {
     /// `controller.quorum.voters`: what the operator says now.
     configured: BTreeMap<NodeId, String>,
+    /// Where a probe found a node that does not respond at its recorded address.
+    discovered: BTreeMap<NodeId, String>,
     /// Brokers that registered.
     registered: BTreeMap<NodeId, String>,
     /// The nodes that formed the cluster.
     formed: BTreeMap<NodeId, String>,
     /// Nodes that asked to be let in, or connected, and are not registered yet.
     introduced: BTreeMap<NodeId, String>,
+}
+
+impl Sources {
+    fn all(&self) -> [&BTreeMap<NodeId, String>; 5] {
+        [&self.configured, &self.discovered, &self.registered, &self.formed, &self.introduced]
+    }
+
+    fn best(&self, node: NodeId) -> Option<&String> {
+        self.all().into_iter().find_map(|source| source.get(&node))
+    }
 }
 
 /// The broker's book of addresses.
@@ -51,6 +63,28 @@ impl Addresses {
 
     pub(crate) fn introduce(&self, node: NodeId, address: String) {
         self.sources.write().introduced.insert(node, address);
+    }
+
+    /// Every address that these nodes may have.
+    pub(crate) fn candidates(&self, nodes: &[NodeId]) -> BTreeSet<String> {
+        let sources = self.sources.read();
+        let all = sources.all().into_iter().flatten();
+        all.filter(|(node, _)| nodes.contains(node)).map(|(_, address)| address.clone()).collect()
+    }
+
+    /// Notes at which addresses a node responded, if at any; says whether its address changed.
+    pub(crate) fn discovered(&self, node: NodeId, mut found: Vec<String>) -> bool {
+        let mut sources = self.sources.write();
+        let before = sources.best(node).cloned();
+        sources.discovered.remove(&node);
+        if sources.best(node).is_none_or(|recorded| !found.contains(recorded)) {
+            sources.discovered.extend(found.pop().map(|address| (node, address)));
+        }
+        let changed = sources.best(node) != before.as_ref();
+        if let Some(address) = sources.discovered.get(&node).filter(|_| changed) {
+            tracing::info!(%node, address, "found a node at a new address");
+        }
+        changed
     }
 
     /// Takes over what brokers registered; says whether anything changed.
@@ -88,19 +122,12 @@ impl AddressBook for Addresses {
     fn nodes(&self) -> Vec<NodeId> {
         let sources = self.sources.read();
         let all: BTreeSet<NodeId> =
-            [&sources.configured, &sources.registered, &sources.formed, &sources.introduced]
-                .into_iter()
-                .flat_map(BTreeMap::keys)
-                .copied()
-                .collect();
+            sources.all().into_iter().flat_map(BTreeMap::keys).copied().collect();
         all.into_iter().filter(|node| *node != self.me).collect()
     }
 
     fn address(&self, node: NodeId) -> Option<String> {
-        let sources = self.sources.read();
-        [&sources.configured, &sources.registered, &sources.formed, &sources.introduced]
-            .into_iter()
-            .find_map(|source| source.get(&node).cloned())
+        self.sources.read().best(node).cloned()
     }
 
     /// Who came to vote lately may be known to nobody who starts anew: without an election there is no

@@ -13,8 +13,8 @@ use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{
     AllocateProducerIds, AssignDirectories, BrokerRecord, BrokerSessions, BrokerState,
     ChangeBrokerState, CompleteReassignment, ControllerError, CreateTopics, DirectoryAssignment,
-    ForgetTiers, FormAnew, FormCluster, Heartbeat, Intent, NewTopic, RegisterBroker,
-    SetStoreMarker, TakeDirectoriesOffline, Validation,
+    ForgetTiers, FormAnew, FormCluster, Heartbeat, Intent, NewTopic, RecoverCluster,
+    RegisterBroker, SetStoreMarker, TakeDirectoriesOffline, Validation,
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
@@ -109,11 +109,27 @@ impl ControllerService {
             tracing::warn!(%code, "the new controller cannot write");
             return;
         }
+        if let Some(recovery) = self.pending_recovery() {
+            tracing::warn!(lost = ?recovery.lost, "recovering the cluster from this node's metadata");
+            if let Err(code) = self.metadata.submit(recovery).await {
+                tracing::warn!(%code, "the recovery is not complete; retrying");
+                return;
+            }
+        }
         let (image, now) = (self.metadata.image(), self.clock.now().mono);
         let timeout = self.config.get().broker.node.session_timeout;
         let sessions = BrokerSessions::begin(timeout, &image, now);
         tracing::info!(%epoch, "this node is the active controller");
         *self.term.lock() = Some((epoch, sessions));
+    }
+
+    /// The recovery whose records are not in the metadata log yet.
+    fn pending_recovery(&self) -> Option<RecoverCluster> {
+        let recovery = self.cluster.as_ref()?.recovery.as_ref()?;
+        (!self.metadata.image().has_recovery(recovery.number)).then(|| RecoverCluster {
+            number: recovery.number,
+            lost: recovery.lost.iter().copied().map(NodeId).collect(),
+        })
     }
 
     async fn fence_silent(&self) {
@@ -168,6 +184,9 @@ impl ControllerService {
     /// # Errors
     /// `NotController`, or what the log has.
     pub(crate) async fn carry_out(&self, from: NodeId, order: Order) -> Result<Done, ErrorCode> {
+        if self.pending_recovery().is_some() {
+            return Err(ErrorCode::NotController);
+        }
         let answer = match order {
             Order::Register(record) => self.register(record).await?,
             Order::Beat(beat) => self.beaten(beat).await?,
@@ -356,8 +375,8 @@ fn refusal(error: &ControllerError) -> OrderAnswer {
     OrderAnswer::Refused { code: error.code().code(), message: error.to_string() }
 }
 
-/// What the node's directory was before it was emptied gets the log no more. (A voter stays one until it is
-/// removed: its vote counts for what the majority is.)
+/// What the node's directory was before it was emptied gets the log no more. (A voter stays one until
+/// `voters::replace_disk` moves its vote.)
 async fn forget_former(group: &Group, now: ReplicaId) {
     let membership = group.membership();
     let former = |id: &ReplicaId| id.node == now.node && *id != now;

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use crate::Cluster;
 use crate::command::{Order, OrderAnswer};
 use crate::coordinators::Coordinator;
+use crate::forming::FormingError;
 use crate::orders::Orders;
 
 /// For telling the controller (the default of Kafka's `log.dir.failure.timeout.ms`).
@@ -103,6 +104,7 @@ impl DirectoryFailures {
     async fn metadata_ended(&self) -> String {
         let Some(cluster) = &self.cluster else { return std::future::pending().await };
         let mut changes = cluster.peers.groups().subscribe();
+        let mut superseded = cluster.superseded.subscribe();
         loop {
             if let Some(reason) = cluster.metadata.failure() {
                 return format!(
@@ -110,7 +112,12 @@ impl DirectoryFailures {
                      be decided. Mend that, e.g. make room on its disk, and start the broker again"
                 );
             }
-            if changes.changed().await.is_err() {
+            let changed = tokio::select! {
+                biased;
+                _ = superseded.wait_for(|is| *is) => return FormingError::Recovered.to_string(),
+                changed = changes.changed() => changed,
+            };
+            if changed.is_err() {
                 return std::future::pending().await;
             }
         }

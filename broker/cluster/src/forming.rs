@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_coordinator::forming::{Answer, Asker, Formation, Round, Verdict, decide};
+use ottla_coordinator::forming::{Answer, Asker, Formation, Recovery, Round, Verdict, decide};
 use ottla_platform::clock::Clock;
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::kafka_uuid_text;
@@ -31,8 +31,19 @@ const REMAINS_MAX: Duration = Duration::from_secs(3);
 pub enum FormingError {
     #[error("{0}")]
     Refused(String),
+    #[error(
+        "the cluster was recovered from another node (`ottla cluster recover`): start this node again, and \
+         it rejoins with that node's metadata"
+    )]
+    Recovered,
     #[error(transparent)]
     Identity(#[from] IdentityError),
+}
+
+/// The recovery that separates two nodes of one cluster, if that is the reason for a refusal.
+pub(crate) fn recovery_behind(refusal: &Refusal) -> Option<Recovery> {
+    let Refusal::Cluster { ours, theirs, .. } = refusal else { return None };
+    Recovery::between(ours, theirs)
 }
 
 /// What forming works with.
@@ -88,7 +99,7 @@ impl Former<'_> {
                         voters = voters.len(),
                         "this node forms the cluster"
                     );
-                    Some(Formation { cluster_id, voters, closed: self.closes })
+                    Some(Formation { cluster_id, voters, closed: self.closes, recovery: None })
                 }
                 Verdict::Join(formation) => {
                     if let Some(own) = self.file.lost_metadata_disk()?
@@ -126,6 +137,10 @@ impl Former<'_> {
             if let Some(formation) = formation {
                 identity.formation = Some(formation.clone());
                 self.file.write(identity)?;
+                if formation.recovery.is_some() {
+                    // While it had no cluster, this node also accepted links from before the recovery.
+                    return Err(FormingError::Recovered);
+                }
                 self.control.say(|card| card.formation = Some(formation.clone()));
                 return Ok(formation);
             }
@@ -136,17 +151,32 @@ impl Former<'_> {
 
     /// Refuses where this node belongs to a cluster already, and those it lists to another one. One that is
     /// astray among others of ours is their trouble, which links report.
-    pub(crate) async fn compare(peers: &Peers, list: &[String]) -> Result<(), FormingError> {
+    /// Also ends the start of a node that missed a recovery, before it acts on its old metadata.
+    pub(crate) async fn compare(
+        peers: &Peers,
+        list: &[String],
+        file: &IdentityFile,
+    ) -> Result<(), FormingError> {
         let asked = list.iter().map(|address| peers.probe(address, COMPARED_WITHIN));
-        let mut astray = None;
+        let (mut astray, mut has_peer) = (None, false);
         for answer in futures_util::future::join_all(asked).await {
             match answer {
-                Ok(info) if info.node != peers.me() => return Ok(()),
-                Err(PeerError::Refused(other @ Refusal::Cluster { .. })) => astray = Some(other),
-                _ => {}
+                Ok(info) => has_peer |= info.node != peers.me(),
+                Err(PeerError::Refused(other @ Refusal::Cluster { .. })) => {
+                    let Some(recovery) = recovery_behind(&other) else {
+                        astray = Some(other);
+                        continue;
+                    };
+                    if file.note_recovery(recovery)? {
+                        return Err(FormingError::Recovered);
+                    }
+                }
+                Err(_) => {}
             }
         }
-        astray.map_or(Ok(()), |other| Err(FormingError::Refused(other.to_string())))
+        astray
+            .filter(|_| !has_peer)
+            .map_or(Ok(()), |other| Err(FormingError::Refused(other.to_string())))
     }
 
     /// Asks everybody; beside the answers, why this process is not the only one of its node, if so.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_broker_metadata::service::METADATA_TOPIC;
-use ottla_coordinator::forming::{Formation, Voter};
+use ottla_coordinator::forming::{Formation, Recovery, Voter};
 use ottla_protocol::model::{NodeId, Uuid, kafka_uuid_text};
 use ottla_storage::checkpoint::{MetaProperties, replace_file};
 use ottla_storage::fs::{FileSystem, OpenMode};
@@ -120,8 +120,12 @@ impl IdentityFile {
             let cluster_id = named.unwrap_or_else(|| kafka_uuid_text(new_id()));
             let directory = identity.directory(&self.metadata_dir()?).as_u128();
             let voter = Voter { node: first.node.0, directory, address: first.address.to_owned() };
-            identity.formation =
-                Some(Formation { cluster_id, voters: vec![voter], closed: first.closed });
+            identity.formation = Some(Formation {
+                cluster_id,
+                voters: vec![voter],
+                closed: first.closed,
+                recovery: None,
+            });
         }
         Ok(identity)
     }
@@ -134,7 +138,7 @@ impl IdentityFile {
         })
     }
 
-    fn has_metadata_log(&self) -> Result<bool, IdentityError> {
+    pub(crate) fn has_metadata_log(&self) -> Result<bool, IdentityError> {
         let path = self.metadata_dir()?.join(format!("{METADATA_TOPIC}-0"));
         self.fs.exists(&path).map_err(|error| IdentityError::Io { path, error })
     }
@@ -153,7 +157,7 @@ impl IdentityFile {
     }
 
     /// The directory that holds the metadata log, or will: as for everybody, the first.
-    fn metadata_dir(&self) -> Result<PathBuf, IdentityError> {
+    pub(crate) fn metadata_dir(&self) -> Result<PathBuf, IdentityError> {
         for dir in &self.dirs {
             let log = dir.join(format!("{METADATA_TOPIC}-0"));
             let io = |error| IdentityError::Io { path: log.clone(), error };
@@ -193,6 +197,23 @@ impl IdentityFile {
                 .is_ok_and(|meta| meta.is_none_or(|meta| is_blank(&*self.fs, dir, &meta)))
         };
         !self.is_formed() && self.dirs.iter().all(is_unused)
+    }
+
+    /// How many recoveries of its cluster the node knows of.
+    ///
+    /// # Errors
+    /// The disk fails, or the file is damaged.
+    pub fn recoveries(&self) -> Result<u32, IdentityError> {
+        Ok(self.read_file()?.formation.map_or(0, |formation| formation.recoveries()))
+    }
+
+    /// Records a recovery for the next start; false if the node knew of it or of a later one.
+    pub(crate) fn note_recovery(&self, recovery: Recovery) -> Result<bool, IdentityError> {
+        let mut identity = self.read_file()?;
+        let behind = identity.formation.as_mut().filter(|of| of.recoveries() < recovery.number);
+        let Some(formation) = behind else { return Ok(false) };
+        formation.recovery = Some(recovery);
+        self.write(&identity).map(|()| true)
     }
 
     /// Makes the identity durable.
@@ -236,8 +257,12 @@ mod tests {
         let mut identity = file.read(None, &mut draw).unwrap();
         assert_eq!((identity.formation.is_none(), file.is_formed()), (true, false));
         assert_eq!(identity.directory(Path::new("/b")), Uuid::from_u128(2));
-        identity.formation =
-            Some(Formation { cluster_id: "x".to_owned(), voters: Vec::new(), closed: true });
+        identity.formation = Some(Formation {
+            cluster_id: "x".to_owned(),
+            voters: Vec::new(),
+            closed: true,
+            recovery: None,
+        });
         file.write(&identity).unwrap();
         assert!(file.is_formed());
         assert_eq!(file.read(None, &mut draw).unwrap(), identity, "the ids are the same");
@@ -278,6 +303,6 @@ mod tests {
         let formation = file.read(Some(&first), || Uuid::from_u128(1)).unwrap().formation.unwrap();
         let voter = Voter { node: 4, directory: 9, address: "a:1".to_owned() };
         let (cluster_id, voters) = ("kept".to_owned(), vec![voter]);
-        assert_eq!(formation, Formation { cluster_id, voters, closed: true });
+        assert_eq!(formation, Formation { cluster_id, voters, closed: true, recovery: None });
     }
 }

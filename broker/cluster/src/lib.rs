@@ -17,6 +17,7 @@ pub mod control;
 pub mod controller;
 pub mod coordinators;
 pub mod directory_failures;
+mod discovery;
 pub mod edge;
 pub mod ended_tokens;
 pub mod forming;
@@ -31,6 +32,7 @@ pub mod plan;
 pub mod port;
 pub mod producer_ids;
 pub mod readiness;
+pub mod recovery;
 pub mod replica_directories;
 pub mod requests;
 mod restored;
@@ -43,6 +45,7 @@ pub mod voters;
 
 use std::sync::Arc;
 
+use ottla_coordinator::forming::Recovery;
 use ottla_coordinator::metadata::PartitionImage;
 use ottla_protocol::model::{LeaderEpoch, NodeId};
 use ottla_replication::leadership::Claim;
@@ -82,6 +85,10 @@ pub struct Cluster {
     pub groups: Arc<groups::LocalGroups>,
     /// Held while the metadata's voters change.
     pub(crate) voter_change: Arc<tokio::sync::Mutex<()>>,
+    /// The last recovery from a lost majority, as of this node's start.
+    pub(crate) recovery: Option<Recovery>,
+    /// Set once a later one is known; the node must restart.
+    pub(crate) superseded: watch::Sender<bool>,
     controller: watch::Receiver<Controller>,
 }
 
@@ -98,6 +105,7 @@ pub(crate) struct ClusterParts {
     pub(crate) metadata: Arc<Group>,
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) groups: Arc<groups::LocalGroups>,
+    pub(crate) recovery: Option<Recovery>,
 }
 
 impl Cluster {
@@ -110,9 +118,20 @@ impl Cluster {
                 here: leadership.here,
             });
         }));
-        let ClusterParts { me, peers, metadata, addresses, groups } = parts;
+        let ClusterParts { me, peers, metadata, addresses, groups, recovery } = parts;
+        let superseded = watch::Sender::new(false);
         let voter_change = Arc::default();
-        Arc::new(Self { me, peers, metadata, addresses, groups, voter_change, controller })
+        Arc::new(Self {
+            me,
+            peers,
+            metadata,
+            addresses,
+            groups,
+            voter_change,
+            recovery,
+            superseded,
+            controller,
+        })
     }
 
     /// The active controller as it is known here: from the log, or from what others say of themselves,

@@ -17,6 +17,7 @@ use ottla_protocol::model::{MonoTime, Offset};
 use ottla_replication::peer::{PeerProblem, Refusal};
 
 use crate::command::{Beat, Done, Follower, Going, Order, OrderAnswer};
+use crate::forming::recovery_behind;
 use crate::orders::Orders;
 use crate::{Cluster, ORDER};
 
@@ -39,6 +40,9 @@ const VOTER_ASKS_FOR: Duration = Duration::from_secs(1);
 const VOTE_WITHIN: Duration = Duration::from_secs(5);
 /// Between two lines about what is waited for.
 const SAY_EVERY: Duration = Duration::from_secs(5);
+
+const NO_MAJORITY: &str = "no majority of the controllers is there: waiting for them (if their disks are \
+    lost for good, see `ottla cluster recover --help`)";
 
 /// Why a broker is not let in.
 #[derive(Debug, thiserror::Error)]
@@ -131,8 +135,7 @@ impl Membership {
         let mut hopeless = Lasting::default();
         while self.parts.metadata.image().cluster_id().is_empty() {
             self.hopeless(&mut hopeless)?;
-            let text = "no majority of the controllers is there: waiting for them";
-            self.waiting(&mut said, text);
+            self.waiting(&mut said, NO_MAJORITY);
             self.pause().await;
         }
         self.await_vote().await;
@@ -220,8 +223,7 @@ impl Membership {
                 }
                 Ok(_) | Err(_) => {
                     self.hopeless(&mut hopeless)?;
-                    let text = "no majority of the controllers is there: waiting for them";
-                    self.waiting(&mut said, text);
+                    self.waiting(&mut said, NO_MAJORITY);
                 }
             }
             if self.parts.stopping.has_begun() {
@@ -239,7 +241,9 @@ impl Membership {
             PeerProblem::Refused(Refusal::DuplicateNode { .. }) => {
                 Some(MembershipError::DuplicateNode { node: self.record.id.0 })
             }
-            PeerProblem::Refused(other @ Refusal::Cluster { .. }) => {
+            PeerProblem::Refused(other @ Refusal::Cluster { .. })
+                if recovery_behind(&other).is_none() =>
+            {
                 Some(MembershipError::Refused(other.to_string()))
             }
             _ => None,

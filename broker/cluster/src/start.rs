@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use ottla_broker_metadata::service::{MetadataError, MetadataParts, MetadataService};
 use ottla_config::{BrokerConfig, ReplicaSelector};
-use ottla_coordinator::forming::{Answer, Asker, Formation};
-use ottla_coordinator::metadata::ControllerSettings;
+use ottla_coordinator::forming::{Answer, Asker, Formation, Recovery};
+use ottla_coordinator::metadata::{ControllerSettings, NO_LEADER, recovery_epoch};
 use ottla_platform::clock::{Clock, flush_options};
 use ottla_platform::memory::MemoryShares;
 use ottla_platform::random::RandomSource;
@@ -18,7 +18,9 @@ use ottla_platform::sockets::BoundListener;
 use ottla_platform::stop::Stopping;
 use ottla_protocol::model::{NodeId, Offset, Uuid};
 use ottla_replication::peer::{Dial, Groups, PeerParts, PeerSettings, Peers};
-use ottla_replication::raft::{Group, GroupParts, ReplicaId, tell_driver};
+use ottla_replication::raft::{
+    Formed, Group, GroupParts, LocalLog, ReplicaId, succession, tell_driver,
+};
 use ottla_replication::replicas::{NodeIdentity, OpenError, Replicas};
 use ottla_storage::fs::FileSystem;
 use tokio::runtime::Handle;
@@ -27,6 +29,7 @@ use tokio::task::JoinSet;
 use super::addresses::Addresses;
 use super::command::Follower;
 use super::control::Control;
+use super::discovery::Discovery;
 use super::forming::{Former, FormingError};
 use super::groups::{LocalGroups, METADATA_GROUP, start_group};
 use super::identity::{First, Identity, IdentityError, IdentityFile};
@@ -129,7 +132,7 @@ pub async fn enter(
     let local = LocalGroups::new(Arc::clone(&groups), Arc::clone(&entry.clock), entry.config);
     let parts = PeerParts {
         me,
-        cluster: formed.as_ref().map(|formation| formation.cluster_id.clone()),
+        cluster: formed.as_ref().map(Formation::link_id),
         directories,
         incarnation,
         seed: entry.random.next_u64(),
@@ -150,12 +153,16 @@ pub async fn enter(
         let serving = port::serve(bound, entry.door.clone(), within.clone(), stopping.clone());
         tasks.spawn(serving);
     }
-    let (stop, stopping) = (Arc::clone(&peers), stopping.clone());
-    let base = Base { me, named, peers, addresses, local, control, edge, stopping };
+    let (stop, clock) = (Arc::clone(&peers), Arc::clone(&entry.clock));
+    let base =
+        Base { me, named, peers, addresses, local, control, edge, stopping: stopping.clone() };
     let incarnation = Uuid::from_u128(u128::from(incarnation));
     let asker = Asker { node: me, directory, incarnation, list: entry.list.clone() };
     let entered = base.enter(entry, &file, identity, &asker).await;
-    if entered.is_err() {
+    if let Ok(entered) = &entered {
+        let (cluster, bootstrap) = (Arc::clone(&entered.cluster), asker.list);
+        tasks.spawn(Discovery { cluster, file, bootstrap, clock }.run(stopping.clone()));
+    } else {
         // Its links must not speak for a node that does not start.
         stop.stop().await;
     }
@@ -222,7 +229,7 @@ impl Base {
         let door = entry.door.clone();
         let formation = match identity.formation.clone() {
             Some(formation) => {
-                Former::compare(&self.peers, &asker.list).await?;
+                Former::compare(&self.peers, &asker.list, file).await?;
                 formation
             }
             None => {
@@ -242,7 +249,7 @@ impl Base {
             }
         };
         self.addresses.formed(&formation);
-        self.peers.set_cluster(formation.cluster_id.clone());
+        self.peers.set_cluster(formation.link_id());
         self.peers.addresses_changed();
         self.build(entry, &identity, &formation).await
     }
@@ -272,9 +279,14 @@ impl Base {
             random: Arc::clone(entry.random),
             stopping,
         };
-        let metadata = MetadataService::open_one_of_several(&replicas, parts)?;
+        let mut metadata = MetadataService::open_one_of_several(&replicas, parts.clone())?;
         let (group, voter) =
             metadata_group(&metadata, &replicas, &peers, &local, formation, me).await?;
+        let recovery = formation.recovery.clone();
+        if recovery.is_some() {
+            // Starting the group may have discarded the log that the image was read from.
+            metadata = MetadataService::open_one_of_several(&replicas, parts)?;
+        }
         if !voter && !replicas.is_fresh() && metadata.partition().log_end() == Offset::ZERO {
             metadata.defer_loading();
         }
@@ -284,7 +296,7 @@ impl Base {
             directory: group.replica().directory.as_u128(),
             address: entry.own_address,
         };
-        let parts = ClusterParts { me, peers, metadata: group, addresses, groups: local };
+        let parts = ClusterParts { me, peers, metadata: group, addresses, groups: local, recovery };
         let cluster = Cluster::new(parts);
         Ok(Entered { replicas, metadata, cluster, control, follower, voter, edge })
     }
@@ -321,7 +333,7 @@ async fn metadata_group(
     let journal = replicas.journal_of(partition.name()).ok_or(EnterError::NoJournal)??;
     let parts =
         GroupParts { id: METADATA_GROUP, replica, partition, journal, settings: local.settings() };
-    let formed: BTreeSet<ReplicaId> = formation
+    let mut formed: BTreeSet<ReplicaId> = formation
         .voters
         .iter()
         .map(|voter| ReplicaId {
@@ -329,6 +341,9 @@ async fn metadata_group(
             directory: Uuid::from_u128(voter.directory),
         })
         .collect();
+    if let Some(recovery) = &formation.recovery {
+        formed = apply_recovery(&parts, recovery).await?;
+    }
     let sole = formed.len() == 1 && formed.contains(&replica);
     if sole {
         // What the node kept alone, if it did, becomes the group's.
@@ -351,4 +366,32 @@ async fn metadata_group(
     // Last: should it have failed already, the driver hears of a group that it knows.
     tell_driver(&group, peers.groups());
     Ok((group, voter))
+}
+
+/// Once for each recovery, makes the survivor's log the whole metadata group, or discards the log of any other
+/// node. Returns the group's first voters as far as this node knows them.
+async fn apply_recovery(
+    parts: &GroupParts,
+    recovery: &Recovery,
+) -> Result<BTreeSet<ReplicaId>, EnterError> {
+    let ReplicaId { node, directory } = parts.replica;
+    let is_survivor = directory.as_u128() == recovery.directory && !recovery.lost.is_empty();
+    let local = LocalLog {
+        id: parts.id,
+        node,
+        directory,
+        partition: Arc::clone(&parts.partition),
+        journal: Arc::clone(&parts.journal),
+        fresh: directory,
+        clock: Arc::clone(&parts.settings.clock),
+    };
+    let formed = Formed {
+        number: recovery.number,
+        // The link id keeps the former group out, so a voter's id can remain that of its directory.
+        key: Some(directory),
+        leader: if is_survivor { node } else { NO_LEADER },
+        epoch: recovery_epoch(recovery.number),
+    };
+    succession::identify(&local, Some(formed)).await?;
+    Ok(is_survivor.then_some(parts.replica).into_iter().collect())
 }

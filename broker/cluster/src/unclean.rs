@@ -4,7 +4,7 @@
 //! Never: does it without being asked (`unclean.leader.election.enable` has no effect), or touches a log
 //! (`raft::succession` does, once the metadata says so).
 //!
-//! A leader that is left without a majority goes on alone, and loses nothing.
+//! Nothing is lost if the absent replicas are no majority by themselves, as with one of two.
 //!
 //! Invariants: nobody is elected while replicas enough for an ordinary election are there, nor while one that
 //! does not answer is heard by the controller; of those that answer the one with the latest entry begins.
@@ -25,13 +25,17 @@ use crate::command::{Order, OrderAnswer};
 use crate::edge::refused;
 use crate::leaders::Leaders;
 use crate::orders::Orders;
-use crate::{Cluster, STANDING};
+use crate::{Cluster, STANDING, voters};
 
 /// For the answers of all replicas.
 const ASK_WITHIN: Duration = Duration::from_secs(3);
 const ORDER_WITHIN: Duration = Duration::from_secs(10);
 /// Until the new leader says so.
 const LEAD_WITHIN: Duration = Duration::from_secs(15);
+
+const NO_CONTROLLER: &str = "an unclean election needs a controller, and this broker reaches no majority of \
+    the metadata voters. Start them; if their disks are lost for good, run `ottla cluster recover` on a \
+    surviving node";
 
 /// A topic's id and a partition.
 pub type Of = (u128, i32);
@@ -57,6 +61,20 @@ struct Has {
     /// It lost nothing that it had acknowledged, and may vote.
     whole: bool,
     voters: Vec<i32>,
+    /// The replica's own key, and those of the voters. Earlier releases send neither.
+    #[serde(default)]
+    keys: Option<(u128, Vec<u128>)>,
+}
+
+impl Has {
+    /// Whether the replica is one of the voters that `best` knows. One on a replaced disk is not.
+    fn votes_with(&self, node: NodeId, best: &Self) -> bool {
+        let is_same = match (&self.keys, &best.keys) {
+            (Some((key, _)), Some((_, voters))) => voters.contains(key),
+            _ => self.last.is_some(),
+        };
+        self.whole && is_same && best.voters.contains(&node.0)
+    }
 }
 
 /// What came of an election: a code of Kafka's, with words in any case.
@@ -84,6 +102,7 @@ fn say(cluster: &Cluster, image: &MetadataImage, of: Of) -> Said {
     let formations = state.map_or(0, PartitionImage::formations);
     let claim = cluster.peers.leaderships().last_claim(&id);
     let group = cluster.groups.get(&id);
+    let key = group.as_ref().map(|group| group.replica().directory.as_u128());
     let standing = group.filter(|group| group.failure().is_none()).map(|group| group.standing());
     let heard = [claim.map(|claim| claim.epoch), standing.as_ref().map(|of| of.epoch)];
     Said {
@@ -95,6 +114,9 @@ fn say(cluster: &Cluster, image: &MetadataImage, of: Of) -> Said {
             log_end: of.log_end.get(),
             committed: of.committed.get(),
             whole: of.whole,
+            keys: key.map(|key| {
+                (key, of.voters.iter().map(|voter| voter.directory.as_u128()).collect())
+            }),
             voters: of.voters.iter().map(|voter| voter.node.0).collect(),
         }),
     }
@@ -107,6 +129,10 @@ pub async fn elect(
     orders: &Orders,
     wanted: &[Of],
 ) -> BTreeMap<Of, Elected> {
+    if voters::missing(cluster) * 2 >= cluster.metadata.membership().voter_ids().count() {
+        let refusal = (ErrorCode::EligibleLeadersNotAvailable, NO_CONTROLLER.to_owned());
+        return wanted.iter().map(|of| (*of, refusal.clone())).collect();
+    }
     let image = leaders.image();
     let state_of = |of: &Of| {
         let id = group_of(*of);
@@ -132,9 +158,17 @@ pub async fn elect(
             match choose(of, state, answers, heard) {
                 Ok(mut choice) => {
                     let now = leaders.view(id.topic, id.partition, state);
-                    // Nobody has heard of another one since.
-                    if now.leader == Some(choice.leader) && now.epoch.get() >= choice.epoch {
+                    // A leader without a majority steps down, so the last claim counts, too. That proves
+                    // nothing if the absent replicas could have elected another leader among themselves.
+                    let last = cluster.peers.leaderships().last_claim(&id);
+                    let led = now.leader.or_else(|| last.map(|claim| claim.leader));
+                    if choice.is_complete {
                         choice.words = goes_on(choice.leader);
+                    } else if led == Some(choice.leader) && now.epoch.get() >= choice.epoch {
+                        choice.words = format!(
+                            "{} was the last known leader, so nothing is lost unless the others elected one without it. If they did, {}",
+                            choice.leader, choice.words
+                        );
                     }
                     (of, carry_out((cluster, orders), of, state, choice).await)
                 }
@@ -173,6 +207,8 @@ struct Choice {
     leader: NodeId,
     /// The latest leader epoch that anybody heard of.
     epoch: i32,
+    /// Every majority includes a replica that is here, so the chosen one has all that was committed.
+    is_complete: bool,
     words: String,
 }
 
@@ -204,7 +240,7 @@ fn choose(
         .iter()
         .filter_map(|(node, said)| said.replica.as_ref().map(|has| (*node, has)))
         .collect();
-    let order = |(_, has): &&(NodeId, &Has)| (has.whole, has.last);
+    let order = |(_, has): &&(NodeId, &Has)| (has.last.is_some(), has.whole, has.last);
     let Some((leader, best)) = replicas.iter().max_by_key(order) else {
         return Err(format!(
             "no replica of it runs: away are {}, and those that are here ({}) have none. Start one of them, \
@@ -213,7 +249,7 @@ fn choose(
             list(&here)
         ));
     };
-    let votes = |(node, has): &&(NodeId, &Has)| has.whole && best.voters.contains(&node.0);
+    let votes = |(node, has): &&(NodeId, &Has)| has.votes_with(*node, best);
     let (voting, needed) = (replicas.iter().filter(votes).count(), best.voters.len() / 2 + 1);
     if best.voters.is_empty() {
         return Err(format!(
@@ -231,13 +267,14 @@ fn choose(
     let all = answers.values().flatten().filter(|said| said.of == of);
     let epoch = all.map(|said| said.epoch).max().unwrap_or(0);
     let committed = replicas.iter().map(|(_, has)| has.committed).max().unwrap_or(0);
-    Ok(Choice { leader: *leader, epoch, words: loss(*leader, best, committed, &away) })
+    let is_complete = best.voters.len() - voting < needed && committed <= best.log_end;
+    Ok(Choice { leader: *leader, epoch, is_complete, words: loss(*leader, best, committed, &away) })
 }
 
-/// What becomes of a partition whose leader was there all the time: it has whatever was acknowledged.
+/// What becomes of a partition whose remaining replica has whatever was acknowledged.
 fn goes_on(leader: NodeId) -> String {
     format!(
-        "nothing is lost: {leader} led it, and leads it alone until the other replicas are back"
+        "nothing is lost: {leader} has every committed record, and leads alone until the other replicas are back"
     )
 }
 
@@ -272,7 +309,7 @@ async fn carry_out(
     state: &PartitionImage,
     choice: Choice,
 ) -> Elected {
-    let Choice { leader, epoch, words } = choice;
+    let Choice { leader, epoch, words, .. } = choice;
     let order = Order::FormAnew {
         topic: of.0,
         partition: of.1,
@@ -339,7 +376,7 @@ mod tests {
 
     fn has(term: u64, index: u64, log_end: i64, committed: i64) -> Option<Has> {
         let last = Some((term, index));
-        Some(Has { last, log_end, committed, whole: true, voters: vec![1, 2, 3] })
+        Some(Has { last, log_end, committed, whole: true, voters: vec![1, 2, 3], keys: None })
     }
 
     fn answers(of: &[(i32, Option<Has>)]) -> Answers {
@@ -381,6 +418,17 @@ mod tests {
         let here = answers(&[(1, has(4, 90, 500, 480)), (4, None)]);
         let choice = choose(OF, &state(0), &here, nobody).unwrap();
         assert_eq!((choice.leader, choice.epoch), (NodeId(1), 14), "4 has no replica and heard");
+    }
+
+    #[test]
+    fn a_replica_on_a_replaced_disk_is_no_voter() {
+        let keyed =
+            |key, has: Option<Has>| has.map(|has| Has { keys: Some((key, vec![1, 2, 3])), ..has });
+        let with =
+            |key| answers(&[(1, keyed(1, has(4, 9, 30, 30))), (2, keyed(key, has(4, 2, 5, 5)))]);
+        let choice = choose(OF, &state(0), &with(77), nobody).unwrap();
+        assert_eq!((choice.leader, choice.is_complete), (NodeId(1), false));
+        assert!(choose(OF, &state(0), &with(2), nobody).is_err());
     }
 
     #[test]

@@ -35,7 +35,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use self::log::MetadataLog;
-pub use self::log::{METADATA_TOPIC, METADATA_TOPIC_ID};
+pub use self::log::{METADATA_TOPIC, METADATA_TOPIC_ID, image_at_log_end};
 use crate::change_log;
 use crate::replay::ReplayError;
 use crate::topics::Topics;
@@ -98,7 +98,7 @@ pub trait Audience: Send + Sync + fmt::Debug {
 }
 
 /// What the metadata are kept with.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct MetadataParts {
     pub settings: ControllerSettings,
     pub clock: Clock,

@@ -154,7 +154,7 @@ fn encode_topics(out: &mut Exposition, services: &Services) {
     out.counter(
         "kafka_controller_controllerstats_uncleanleaderelections",
         "Elections by which acknowledged records may have been lost, of the topics that there are",
-        states.map(|(_, state)| u64::from(state.formations())).sum::<u64>(),
+        states.map(|(_, state)| u64::from(state.unclean_elections())).sum::<u64>(),
     );
 }
 

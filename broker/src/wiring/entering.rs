@@ -78,7 +78,12 @@ pub(super) async fn stored(
             }
             let nodes = entry.list.join(", ");
             startup.awaits(format!("the nodes {nodes} to be one cluster"));
-            let entered = start::enter(entry, tasks, stopped).await.map_err(Box::new)?;
+            let entered = start::enter(entry, tasks, stopped).await;
+            if entered.is_err() {
+                // Frees the ports for another attempt.
+                tasks.shutdown().await;
+            }
+            let entered = entered.map_err(Box::new)?;
             Ok((Stored::Several(Box::new(entered)), Vec::new()))
         }
     }

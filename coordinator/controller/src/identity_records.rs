@@ -1,8 +1,8 @@
-//! How a cluster's incarnation and its store's marker are kept in the metadata log.
+//! How a cluster's incarnation, its store's marker and similar facts are kept in the metadata log.
 //!
 //! Owns: their records. Never: what they mean (`store_identity` does).
 //!
-//! Both are config records of a broker resource whose name is no node id. No request can read or change such
+//! All are config records of a broker resource whose name is no node id. No request can read or change such
 //! a resource, backups leave it out, and older releases keep it without looking at it, so it needs no new
 //! format version.
 
@@ -10,6 +10,7 @@ use super::record::{MetadataRecord, ResourceType};
 
 pub(super) const RESOURCE: &str = "ottla-cluster";
 pub(super) const INCARNATION: &str = "incarnation";
+pub(super) const RECOVERY: &str = "recovery";
 pub(super) const STORE_MARKER: &str = "store.marker";
 
 pub(super) fn record(key: &str, id: u64) -> MetadataRecord {

@@ -37,6 +37,7 @@ mod quotas;
 mod random;
 mod reassignments;
 mod record;
+mod recovery;
 mod restoration;
 mod scram;
 mod security;
@@ -97,6 +98,7 @@ pub use record::{
     BrokerRecord, DelegationToken, Endpoint, Formation, MetadataRecord, PartitionChange,
     RECORD_BYTES_MAX, RECORD_VERSION, RecordError, ResourceType,
 };
+pub use recovery::{PartitionRecovery, RecoverCluster, recovery_epoch};
 pub use restoration::{LostPartition, LostTopic, RestoreCluster, Restored};
 pub use scram::{AlterScramCredentials, AlterScramCredentialsReply, ScramDeletion, ScramUpsertion};
 pub use security::SecurityImage;

@@ -11,7 +11,7 @@ use super::image::{ConfigResource, MetadataImage};
 use super::record::ResourceType;
 
 impl MetadataImage {
-    fn identity(&self, key: &str) -> Option<u64> {
+    pub(super) fn identity(&self, key: &str) -> Option<u64> {
         let text = self.config(&ConfigResource::new(ResourceType::Broker, RESOURCE), key)?;
         u64::from_str_radix(text, 16).ok()
     }

@@ -71,13 +71,15 @@ fn nobody_forms_while_a_peer_is_silent_or_has_another_list() {
 
 #[test]
 fn a_cluster_that_is_there_is_joined() {
-    let formation = Formation { cluster_id: "x".to_owned(), voters: Vec::new(), closed: false };
+    let formation =
+        Formation { cluster_id: "x".to_owned(), voters: Vec::new(), closed: false, recovery: None };
     let mut found = round(3);
     let member = Answer { formation: Some(formation.clone()), ..empty(3, 3) };
     found.insert(address(3), Ok(member));
     found.insert(address(2), Err("down".to_owned()));
     assert_eq!(decide(&asker(1, 3), &found), Verdict::Join(formation));
-    let second = Formation { cluster_id: "y".to_owned(), voters: Vec::new(), closed: false };
+    let second =
+        Formation { cluster_id: "y".to_owned(), voters: Vec::new(), closed: false, recovery: None };
     found.insert(address(2), Ok(Answer { formation: Some(second), ..empty(2, 3) }));
     assert!(reason(decide(&asker(1, 3), &found)).contains("host2:9093 is of cluster y and"));
 }
@@ -126,7 +128,7 @@ proptest! {
                     prop_assert!(states.iter().all(|state| state.formation.is_none()));
                     prop_assert_eq!(node, 1);
                     formed += 1;
-                    states[at].formation = Some(Formation { cluster_id: formed.to_string(), voters, closed: false });
+                    states[at].formation = Some(Formation { cluster_id: formed.to_string(), voters, closed: false, recovery: None });
                 }
                 Verdict::Join(formation) => states[at].formation = Some(formation),
                 Verdict::Wait(_) => {}
@@ -151,4 +153,21 @@ fn who_says_nothing_of_being_closed_is_open() {
     let closed = Formation { closed: true, ..formation };
     let text = serde_json::to_string(&closed).unwrap();
     assert_eq!(serde_json::from_str::<Formation>(&text).unwrap(), closed);
+}
+
+#[test]
+fn only_a_later_recovery_of_the_same_cluster_supersedes() {
+    let id = |cluster: &str, number, directory| {
+        let recovery = (number > 0).then(|| Recovery { number, directory, lost: vec![2] });
+        Formation { cluster_id: cluster.to_owned(), voters: Vec::new(), closed: false, recovery }
+            .link_id()
+    };
+    let later = |one: String, other: String| {
+        Recovery::between(&one, &other).map(|of| (of.number, of.directory))
+    };
+    assert_eq!(id("x", 0, 0), "x", "as earlier releases send it");
+    assert_eq!(later(id("x", 0, 0), id("x", 1, 77)), Some((1, 77)));
+    assert_eq!(later(id("x", 10, 5), id("x", 9, 77)), Some((10, 5)));
+    assert_eq!(later(id("x", 1, 5), id("x", 1, 77)), None);
+    assert_eq!(later(id("y", 0, 0), id("x", 1, 77)), None);
 }

@@ -218,15 +218,20 @@ async fn give_way(local: &LocalLog, (key, formed): (Uuid, Formed)) -> Result<(),
     let marks = local.partition.watermarks();
     let known = local.known();
     let committed = known.applied().map_or(Offset::ZERO, |point| point.end);
+    // A node that rejoins a recovered cluster does not know the survivor's id.
+    let source = match formed.leader {
+        NodeId(..0) => "another node".to_owned(),
+        node => format!("node {node}"),
+    };
     tracing::error!(
         group = %local.id,
-        leader = %formed.leader,
         log_start = %marks.log_start,
         log_end = %marks.log_end,
-        "UNCLEAN ELECTION: the group was formed anew from the replica of node {} while this one was away. The \
+        "UNCLEAN ELECTION: the group was formed anew from the replica of {source} while this one was away. The \
          log here, offsets {} to {}, of which at least those below {committed} were committed, is not the \
-         group's any more and is replaced by that of node {}",
-        formed.leader, marks.log_start, marks.log_end, formed.leader
+         group's any more and is replaced by that of {source}",
+        marks.log_start,
+        marks.log_end
     );
     let nothing = Point { index: 0, term: 0, end: Offset::ZERO };
     let identity = Identity { key, formation: formed.number, passage: Uuid::nil() };

@@ -89,10 +89,19 @@ impl MetadataLog {
     /// # Errors
     /// When the disk fails or the log is damaged.
     pub(super) fn beyond(&self, image: &MetadataImage) -> Result<Applied, MetadataError> {
+        self.read(image, Isolation::ReadUncommitted)
+    }
+
+    /// As [`Self::beyond`]; `Isolation::LogEnd` includes the records that are not known to be committed.
+    pub(super) fn read(
+        &self,
+        image: &MetadataImage,
+        isolation: Isolation,
+    ) -> Result<Applied, MetadataError> {
         let mut next = image.clone();
         let mut applied = Applied { image: image.clone(), snapshot_at: None, records: 0 };
         let marks = self.partition.watermarks();
-        if marks.high_watermark <= image.end() {
+        if marks.high_watermark <= image.end() && !matches!(isolation, Isolation::LogEnd) {
             return Ok(applied);
         }
         let from = marks.log_start.max(image.end());
@@ -102,7 +111,7 @@ impl MetadataLog {
         if from > next.end() {
             next = MetadataImage::starting_at(from);
         }
-        let range = (from, Isolation::ReadUncommitted);
+        let range = (from, isolation);
         replay_from(&self.partition, range, REPLAY_LIMITS, |_, record| {
             let decoded = MetadataRecord::decode(record.value.unwrap_or_default())
                 .map_err(|error| MetadataError::Record { offset: record.offset, error })?;
@@ -178,6 +187,15 @@ impl MetadataLog {
         let _registered = self.partition.watch(&watch, Isolation::ReadUncommitted, seen);
         Waiting(watch).await;
     }
+}
+
+/// Opens a replica of the metadata log without its group, and applies all its records, committed or not.
+///
+/// # Errors
+/// When the disk fails or the log is damaged.
+pub fn image_at_log_end(replicas: &Replicas, now: Now) -> Result<MetadataImage, MetadataError> {
+    let log = MetadataLog::open(replicas, Copies::Several, now)?;
+    Ok(log.read(&MetadataImage::starting_at(log.start()), Isolation::LogEnd)?.image)
 }
 
 /// Segments small enough that what a snapshot replaces leaves the disk; batches as large as a command

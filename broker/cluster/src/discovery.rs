@@ -1,0 +1,100 @@
+//! Looks for nodes that cannot be reached at their recorded addresses.
+//!
+//! Owns: probing the bootstrap addresses and those that peers announce, and noticing that the cluster was
+//! recovered without this node. Never: sends anything while all nodes are connected. New addresses are
+//! registered through the controller, so without this a cluster whose addresses all changed could elect none.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_platform::clock::Clock;
+use ottla_platform::stop::Stopping;
+use ottla_protocol::model::NodeId;
+use ottla_replication::peer::{AddressBook, PeerError, PeerProblem, Refusal};
+
+use crate::Cluster;
+use crate::forming::recovery_behind;
+use crate::identity::IdentityFile;
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// After this many rounds every address is probed again: a name may lead to another node by then.
+const FORGET_AFTER_ROUNDS: u64 = 15;
+
+pub(crate) struct Discovery {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) file: IdentityFile,
+    pub(crate) bootstrap: Vec<String>,
+    pub(crate) clock: Clock,
+}
+
+impl Discovery {
+    pub(crate) async fn run(self, mut stopping: Stopping) {
+        let mut owners = BTreeMap::new();
+        for round in 1u64.. {
+            if round.is_multiple_of(FORGET_AFTER_ROUNDS) {
+                owners.clear();
+            }
+            if stopping.pause(&self.clock, PROBE_INTERVAL).await.is_break() {
+                return;
+            }
+            for problem in self.cluster.peers.problems() {
+                if let PeerProblem::Refused(refusal) = problem {
+                    self.check_recovery(&refusal);
+                }
+            }
+            tokio::select! {
+                biased;
+                () = stopping.stopped() => return,
+                () = self.probe(&mut owners) => {}
+            }
+        }
+    }
+
+    /// `owners` has the node that last responded at each address.
+    async fn probe(&self, owners: &mut BTreeMap<String, NodeId>) {
+        let Cluster { me, peers, addresses, .. } = &*self.cluster;
+        let is_missing = |node: &NodeId| node != me && !peers.is_connected(*node);
+        let mut missing = addresses.nodes();
+        missing.extend(self.cluster.metadata.membership().voter_ids().map(|voter| voter.node));
+        missing.retain(is_missing);
+        if missing.is_empty() {
+            return;
+        }
+        owners.retain(|_, node| !is_missing(node));
+        let mut candidates = addresses.candidates(&missing);
+        candidates.extend(self.bootstrap.iter().cloned());
+        candidates.retain(|address| !owners.contains_key(address));
+        let responses =
+            join_all(candidates.iter().map(|address| peers.probe(address, PROBE_TIMEOUT))).await;
+        for (address, response) in candidates.into_iter().zip(responses) {
+            match response {
+                Ok(info) if info.cluster.is_some() => {
+                    owners.insert(address, info.node);
+                }
+                Err(PeerError::Refused(refusal)) => self.check_recovery(&refusal),
+                _ => {}
+            }
+        }
+        for node in missing.into_iter().filter(is_missing) {
+            let found = owners.iter().filter(|(_, owner)| **owner == node);
+            if addresses.discovered(node, found.map(|(address, _)| address.clone()).collect()) {
+                peers.addresses_changed();
+            }
+        }
+    }
+
+    /// Stops this node if it missed a recovery: with other such nodes it could act as a second cluster.
+    fn check_recovery(&self, refusal: &Refusal) {
+        let known = self.cluster.recovery.as_ref().map_or(0, |recovery| recovery.number);
+        let Some(recovery) = recovery_behind(refusal).filter(|of| of.number > known) else {
+            return;
+        };
+        if let Err(error) = self.file.note_recovery(recovery) {
+            tracing::error!(%error, "cannot record the cluster's recovery");
+        }
+        self.cluster.superseded.send_replace(true);
+    }
+}

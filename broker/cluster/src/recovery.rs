@@ -1,0 +1,179 @@
+//! `ottla cluster recover` on a stopped node: what it has, and the decision to continue from it.
+//!
+//! Owns: reading the survivor's disk without changing it, and recording the recovery. Never: changes a log.
+//! Invariant: the command's only write is one atomic replacement of the identity file. The next start does
+//! the rest in steps that can be repeated (`start`, `RecoverCluster`), so a crash at any point is harmless.
+
+use std::collections::BTreeSet;
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_broker_metadata::service::{METADATA_TOPIC, MetadataError, image_at_log_end};
+use ottla_coordinator::forming::Recovery;
+use ottla_coordinator::metadata::MetadataImage;
+pub use ottla_coordinator::metadata::PartitionRecovery;
+use ottla_protocol::model::{NodeId, Now, Offset, TopicPartition, Uuid};
+use ottla_protocol::records::{BatchHeader, HEADER};
+use ottla_replication::raft::journal::{self, GroupRecords, JournalError, RecordlessKind};
+use ottla_replication::replicas::{NodeIdentity, OpenError, Replicas};
+use ottla_storage::checkpoint::META_PROPERTIES_FILE;
+use ottla_storage::flush::FlushOptions;
+use ottla_storage::fs::{EntryKind, FileSystem, LockGuard, MemoryFileSystem, OpenMode};
+use ottla_storage::log_dir::LOCK_FILE;
+
+use crate::groups::METADATA_GROUP;
+use crate::identity::{IdentityError, IdentityFile};
+
+/// Why a cluster cannot be recovered from this node.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    #[error("log directory {0} is in use: stop this node first")]
+    Running(PathBuf),
+    #[error("{0} holds no replica of a cluster's metadata: run this on a node that kept its disk")]
+    NoMetadata(PathBuf),
+    #[error("node {0} is not another node of this cluster: correct --lost")]
+    NotAnotherNode(NodeId),
+    #[error(
+        "this node is the only metadata voter and needs no recovery: start it, and use `ottla partition \
+         elect --unclean` for partitions that have no leader"
+    )]
+    OnlyVoter,
+    #[error("the metadata log cannot be read: {0}")]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Metadata(#[from] MetadataError),
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+}
+
+/// A stopped node. It cannot start while this value exists.
+#[derive(Debug)]
+pub struct Survivor {
+    pub node: NodeId,
+    /// The metadata that the cluster would continue with.
+    pub image: MetadataImage,
+    pub voters: BTreeSet<NodeId>,
+    directory: Uuid,
+    fs: Arc<dyn FileSystem>,
+    dirs: Vec<PathBuf>,
+    _lock: Box<dyn LockGuard>,
+}
+
+impl Survivor {
+    /// Locks the node's metadata directory and reads it.
+    ///
+    /// # Errors
+    /// The node runs, has no metadata, or its disk fails.
+    pub fn open(
+        fs: Arc<dyn FileSystem>,
+        dirs: Vec<PathBuf>,
+        node: NodeId,
+        now: Now,
+    ) -> Result<Self, RecoveryError> {
+        let file = IdentityFile::new(Arc::clone(&fs), dirs.clone());
+        let dir = file.metadata_dir()?;
+        let no_metadata = || RecoveryError::NoMetadata(dir.clone());
+        if !file.is_formed() || !file.has_metadata_log()? {
+            return Err(no_metadata());
+        }
+        let lock = fs.lock(&dir.join(LOCK_FILE)).map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock => RecoveryError::Running(dir.clone()),
+            _ => error.into(),
+        })?;
+        let log = TopicPartition::new(METADATA_TOPIC, 0);
+        let copy = Arc::new(copy_to_memory(&*fs, &dir, &log)?);
+        let who = NodeIdentity { node, cluster_id: None, new_cluster_id: Uuid::nil() };
+        let replicas = Replicas::open(
+            copy,
+            &who,
+            std::slice::from_ref(&dir),
+            FlushOptions::default(),
+            Uuid::nil,
+        )?;
+        let image = image_at_log_end(&replicas, now)?;
+        let journal = replicas.journal_of(&log).ok_or_else(no_metadata)??;
+        let voters = journal.group(METADATA_GROUP).as_ref().and_then(last_voters);
+        let voters = voters.filter(|_| !image.cluster_id().is_empty()).ok_or_else(no_metadata)?;
+        let directory = replicas.directory_of(&log).ok_or_else(no_metadata)?;
+        Ok(Self { node, image, voters, directory, fs, dirs, _lock: lock })
+    }
+
+    /// The nodes to give up: those that the operator named, or else all other voters.
+    ///
+    /// # Errors
+    /// A named node is unknown or this one, or there is no other voter.
+    pub fn lost(&self, named: &[i32]) -> Result<Vec<NodeId>, RecoveryError> {
+        let others: Vec<NodeId> =
+            self.voters.iter().copied().filter(|of| *of != self.node).collect();
+        let named: BTreeSet<NodeId> = named.iter().copied().map(NodeId).collect();
+        let is_known = |node: NodeId| others.contains(&node) || self.image.broker(node).is_some();
+        match named.iter().find(|node| **node == self.node || !is_known(**node)) {
+            Some(node) => Err(RecoveryError::NotAnotherNode(*node)),
+            None if others.is_empty() => Err(RecoveryError::OnlyVoter),
+            None if named.is_empty() => Ok(others),
+            None => Ok(named.into_iter().collect()),
+        }
+    }
+
+    /// Where this node's log of a partition ends, by the batch headers of its last segment.
+    #[must_use]
+    pub fn log_end(&self, partition: &TopicPartition) -> Option<Offset> {
+        let mut folders = self.dirs.iter().map(|dir| dir.join(partition.to_string()));
+        let (entries, folder) = folders.find_map(|path| Some((self.fs.list(&path).ok()?, path)))?;
+        let last = entries.iter().rfind(|entry| entry.name.ends_with(".log"))?;
+        let mut end = Offset(last.name.strip_suffix(".log")?.parse().ok()?);
+        let file = self.fs.open(&folder.join(&last.name), OpenMode::Read).ok()?;
+        let (mut position, mut bytes) = (0, [0; HEADER]);
+        while file.read_exact_at(&mut bytes, position).is_ok()
+            && let Ok(header) = BatchHeader::parse(&bytes)
+            && position + header.size() as u64 <= last.len
+        {
+            position += header.size().max(HEADER) as u64;
+            end = header.next_offset();
+        }
+        Some(end)
+    }
+
+    /// Makes this node the only voter from its next start on.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn recover(self, lost: &[NodeId]) -> Result<(), RecoveryError> {
+        let file = IdentityFile::new(self.fs, self.dirs);
+        let (number, directory) = (file.recoveries()?.saturating_add(1), self.directory.as_u128());
+        let lost = lost.iter().map(|node| node.0).collect();
+        file.note_recovery(Recovery { number, directory, lost })?;
+        Ok(())
+    }
+}
+
+/// Opening a log repairs it and removes the clean-shutdown marker, which a dry run must not do.
+fn copy_to_memory(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    log: &TopicPartition,
+) -> io::Result<MemoryFileSystem> {
+    let (copy, folder) = (MemoryFileSystem::new(), dir.join(log.to_string()));
+    copy.create_dir_all(&folder)?;
+    let files = fs.list(&folder)?.into_iter().filter(|entry| entry.kind == EntryKind::File);
+    let beside = [META_PROPERTIES_FILE, journal::FILE_NAME].map(|name| dir.join(name));
+    for path in files.map(|entry| folder.join(entry.name)).chain(beside) {
+        let bytes = fs.open(&path, OpenMode::Read)?.read_bytes_at(0, usize::MAX)?;
+        copy.open(&path, OpenMode::Create)?.write_all_at(&[IoSlice::new(&bytes)], 0)?;
+    }
+    Ok(copy)
+}
+
+fn last_voters(records: &GroupRecords) -> Option<BTreeSet<NodeId>> {
+    let in_log = records.recordless.values().rev().find_map(|entry| match &entry.kind {
+        RecordlessKind::Membership(members) => Some(members),
+        _ => None,
+    });
+    let members = in_log.or_else(|| Some(records.purged.as_ref()?.1.membership()))?;
+    Some(members.voter_ids().map(|voter| voter.node).collect())
+}

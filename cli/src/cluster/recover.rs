@@ -1,0 +1,145 @@
+//! `ottla cluster recover`: continue from one node after the metadata's majority is lost for good.
+//!
+//! Owns: the guards, the confirmation, and the report of what may be lost. Never: decides what becomes of a
+//! partition (`ottla_broker::recovery` does).
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::future::join_all;
+use ottla_broker::clock::SystemClock;
+use ottla_broker::recovery::{PartitionRecovery, RecoveryError, Survivor};
+use ottla_config::BrokerConfig;
+use ottla_protocol::model::{NodeId, TopicPartition};
+use ottla_storage::fs::OsFileSystem;
+use serde_json::{Value, json};
+use tokio::net::TcpStream;
+
+use crate::context::{Consent, Context, Danger};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::{Column, Report};
+use crate::server::{environment, sources};
+
+pub(super) const NAME: &str = "cluster recover";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) const COLUMNS: &[Column] = &[
+    Column::text("TOPIC", "topic"),
+    Column::number("PARTITION", "partition"),
+    Column::text("OUTCOME", "outcome"),
+    Column::text("MAY-BE-LOST", "lost"),
+];
+
+#[derive(Args, Debug)]
+pub(crate) struct RecoverArgs {
+    /// The configuration of the stopped survivor, as for `ottla serve`
+    #[arg(long = "config", short = 'c', value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// A configuration key, as for `ottla serve`; may be repeated
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    settings: Vec<String>,
+    /// The nodes whose data is lost; by default all other metadata voters
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    lost: Vec<i32>,
+    #[command(flatten)]
+    danger: Danger,
+}
+
+pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report, Failure> {
+    let loaded = match sources::of_file(args.file.as_deref(), environment(), &args.settings) {
+        Ok(loaded) => loaded,
+        Err(errors) => return Ok(Report::table(NAME, COLUMNS, Vec::new()).with_errors(errors)),
+    };
+    if !loaded.values.contains_key("log.dirs") && !loaded.values.contains_key("log.dir") {
+        return Err(
+            Failure::usage("log.dirs is not set").fix("name the node's configuration with -c")
+        );
+    }
+    let config = BrokerConfig::from_layers(&loaded.layers())
+        .map_err(|error| Failure::usage(error.to_string()))?;
+    if !config.node.quorum.is_controller {
+        let fix = "use a surviving controller; if there is none, give this node that role and a controller listener";
+        return Err(Failure::usage("process.roles does not include controller").fix(fix));
+    }
+    let failed =
+        |error: RecoveryError| Failure::new("NOT_RECOVERED", error.to_string(), Exit::ItemFailed);
+    let (node, now) = (NodeId(config.node.node_id), SystemClock::shared().now());
+    let survivor =
+        Survivor::open(Arc::new(OsFileSystem::new()), config.log.dirs.clone(), node, now)
+            .map_err(failed)?;
+    let lost = survivor.lost(&args.lost).map_err(failed)?;
+    let names = lost.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let rows = rows(&survivor, &lost);
+    let plan = || {
+        Report::table(NAME, COLUMNS, rows.clone()).note(format!(
+        "node {node} becomes the only metadata voter. Given up: nodes {names}; if they return, they discard \
+             their logs of everything that continues here"
+    ))
+    };
+    if let Some(failure) = majority_runs(&config, &survivor).await {
+        return Ok(plan().with_errors(vec![failure]));
+    }
+    let question = format!("Give up nodes {names} and continue from node {node}");
+    if let Consent::Withheld(report) = context.consent(plan(), args.danger, &question) {
+        return Ok(*report);
+    }
+    survivor.recover(&lost).map_err(failed)?;
+    Ok(plan()
+        .note("start this node, then the others or their replacements, and run `ottla cluster quorum add ID` for each controller")
+        .note("producers with acks=all are refused until a partition has min.insync.replicas again")
+        .note("committed offsets and transactions may have gone back: check `ottla group lag` and `ottla txn hanging`"))
+}
+
+/// A recovery would make a working majority discard what it has acknowledged since this node stopped.
+async fn majority_runs(config: &BrokerConfig, survivor: &Survivor) -> Option<Failure> {
+    let probes = config.node.quorum.addresses().into_iter().map(async |address| {
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await;
+        matches!(connected, Ok(Ok(_))).then_some(address)
+    });
+    let running: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
+    let votes = running.len() + usize::from(survivor.voters.contains(&survivor.node));
+    (votes * 2 > survivor.voters.len()).then(|| {
+        let message =
+            format!("controllers run at {}, so the majority may not be lost", running.join(", "));
+        Failure::new("CONTROLLERS_RUNNING", message, Exit::ItemFailed).fix(
+            "if they have their disks, just start this node; otherwise stop them and repeat this",
+        )
+    })
+}
+
+/// The metadata, and every partition that has lost its majority.
+fn rows(survivor: &Survivor, lost: &[NodeId]) -> Vec<Value> {
+    let row = |topic: &str, partition: i32, outcome: &str, lost: &str| json!({ "topic": topic, "partition": partition, "outcome": outcome, "lost": lost });
+    let (image, here) = (&survivor.image, format!("continues from node {}", survivor.node));
+    let changes =
+        format!("changes to topics, configs, users and ACLs from offset {} on", image.end());
+    let mut rows = vec![row("__cluster_metadata", 0, &here, &changes)];
+    for topic in image.topics() {
+        for (partition, state) in topic.iter() {
+            let mut add =
+                |outcome: &str, lost: &str| rows.push(row(&topic.name, partition.0, outcome, lost));
+            match image.recovery_of(state, lost) {
+                PartitionRecovery::Intact => {}
+                PartitionRecovery::From(node) if node == survivor.node => {
+                    let name = TopicPartition { topic: Arc::clone(&topic.name), partition };
+                    match survivor.log_end(&name) {
+                        Some(end) => add(&here, &format!("records from offset {end} on")),
+                        None => add(&here, "all records: its log was not found here"),
+                    }
+                }
+                PartitionRecovery::From(node) => {
+                    add(&format!("continues from node {node}"), "records which that node lacks")
+                }
+                PartitionRecovery::NeedsElection => add(
+                    "needs `partition elect --unclean`",
+                    "records that the remaining replicas lack",
+                ),
+                PartitionRecovery::Offline => add("offline: no replica is left", "all records"),
+            }
+        }
+    }
+    rows
+}

@@ -1,0 +1,146 @@
+//! The first metadata change after a recovery from a lost majority.
+//!
+//! Owns: what becomes of each partition, and [`RecoverCluster`]. Never: restarts the metadata quorum.
+//! Invariant: the lost nodes may have used epochs and ids that the survivor never saw, so every counter that
+//! must not repeat skips far ahead.
+
+use ottla_protocol::model::{LeaderEpoch, NodeId, ProducerId};
+
+use super::brokers::{BrokerState, ChangeBrokerState};
+use super::decide::{Command, DecideContext, Decision};
+use super::identity_records::{RECOVERY, record};
+use super::image::{MetadataImage, PartitionImage};
+use super::record::{Formation, MetadataRecord, PartitionChange};
+
+/// How far a recovery advances leader epochs and formation numbers.
+const EPOCH_GAP: u32 = 1_000_000;
+const PRODUCER_ID_GAP: i64 = 1_000_000_000;
+
+/// The leader epoch after which groups continue that the recovery of this number restarts.
+#[must_use]
+pub fn recovery_epoch(number: u32) -> LeaderEpoch {
+    LeaderEpoch(number.saturating_mul(EPOCH_GAP).min(1 << 30).cast_signed())
+}
+
+/// What a recovery does with a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PartitionRecovery {
+    /// A majority of its replicas is left.
+    Intact,
+    /// It continues with the log of its only remaining replica.
+    From(NodeId),
+    /// The metadata cannot tell which remaining replica is best; an unclean election compares them.
+    NeedsElection,
+    /// No replica is left.
+    Offline,
+}
+
+impl PartitionImage {
+    /// How many unclean elections the partition had, recoveries included.
+    #[must_use]
+    pub fn unclean_elections(&self) -> u32 {
+        self.formations() % EPOCH_GAP
+    }
+}
+
+impl MetadataImage {
+    /// Whether the records of the recovery of this number are in the log.
+    #[must_use]
+    pub fn has_recovery(&self, number: u32) -> bool {
+        self.identity(RECOVERY) >= Some(number.into())
+    }
+
+    /// What giving up the `lost` nodes does with a partition.
+    #[must_use]
+    pub fn recovery_of(&self, state: &PartitionImage, lost: &[NodeId]) -> PartitionRecovery {
+        let votes = |node: &&NodeId| !state.adding.contains(node);
+        let mut left = state.replicas.clone();
+        left.retain(|node| !lost.contains(node));
+        if left.iter().filter(votes).count() * 2 > state.replicas.iter().filter(votes).count() {
+            return PartitionRecovery::Intact;
+        }
+        match left.as_slice() {
+            [] => PartitionRecovery::Offline,
+            [only] if votes(&only) && self.has_directory_of(state, *only) => {
+                PartitionRecovery::From(*only)
+            }
+            _ => PartitionRecovery::NeedsElection,
+        }
+    }
+}
+
+/// Fences the lost nodes and restarts the partitions that lost their majority, in one batch and only once.
+/// Assignments stay, so nodes that return under the same ids get their replicas back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoverCluster {
+    pub number: u32,
+    pub lost: Vec<NodeId>,
+}
+
+impl Command for RecoverCluster {
+    type Reply = ();
+
+    fn decide(self, image: &MetadataImage, context: &mut DecideContext<'_>) -> Decision<()> {
+        if image.has_recovery(self.number) {
+            return Decision::answer(());
+        }
+        let next = ProducerId(image.next_producer_id().0.saturating_add(PRODUCER_ID_GAP));
+        let mut records =
+            vec![record(RECOVERY, self.number.into()), MetadataRecord::ProducerIds { next }];
+        for broker in self.lost.iter().filter_map(|id| image.broker(*id)) {
+            let (id, epoch) = (broker.registration.id, broker.registration.epoch);
+            let fence = ChangeBrokerState { id, epoch, state: BrokerState::Fenced };
+            records.extend(fence.decide(image, context).records);
+        }
+        for topic in image.topics() {
+            for (partition, state) in topic.iter() {
+                let PartitionRecovery::From(leader) = image.recovery_of(state, &self.lost) else {
+                    continue;
+                };
+                let number = state.formations().saturating_add(EPOCH_GAP + 1);
+                let mut change = PartitionChange::of(topic.id, partition);
+                change.keys = Some(state.replicas.iter().map(|_| context.random.id()).collect());
+                change.formation =
+                    Some(Formation { number, leader, epoch: recovery_epoch(self.number) });
+                change.leader = Some(leader);
+                change.isr = Some(vec![leader]);
+                records.push(MetadataRecord::PartitionChange(change));
+            }
+        }
+        Decision { records, reply: () }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Cluster, nodes};
+    use crate::{AllocateProducerIds, CreateTopics, NewTopic};
+
+    #[test]
+    fn a_recovery_restarts_what_lost_its_majority_once() {
+        let mut cluster = Cluster::of(5);
+        let topic = NewTopic {
+            name: "t".to_owned(),
+            partitions: 1,
+            replication_factor: 5,
+            assignments: Vec::new(),
+            configs: Vec::new(),
+        };
+        cluster.run(CreateTopics { topics: vec![topic], ..CreateTopics::default() });
+        let state = |cluster: &Cluster| cluster.image.topic("t").unwrap().partitions[0].clone();
+        let without = |lost| cluster.image.recovery_of(&state(&cluster), &nodes(lost));
+        assert_eq!(without(&[0, 1]), PartitionRecovery::Intact);
+        assert_eq!(without(&[0, 1, 2]), PartitionRecovery::NeedsElection);
+        assert_eq!(without(&[0, 1, 2, 3, 4]), PartitionRecovery::Offline);
+
+        let before = cluster.run(AllocateProducerIds).unwrap().first;
+        for _ in 0..2 {
+            cluster.run(RecoverCluster { number: 1, lost: nodes(&[0, 1, 2, 3]) });
+        }
+        assert_eq!((state(&cluster).leader, state(&cluster).unclean_elections()), (NodeId(4), 1));
+        assert!(!cluster.image.is_active(NodeId(0)));
+        assert!(cluster.image.next_producer_id().0 > before.0 + PRODUCER_ID_GAP);
+        cluster.check_replay();
+    }
+}
