@@ -30,6 +30,7 @@ mod startup;
 mod visitor;
 mod wiring;
 
+pub use api::describe_log_dirs::SPACE_LEVEL_TAG;
 pub use loggers::LogFilter;
 pub use ottla_backup::{list_all as list_objects, report as backup, status as backup_status};
 use ottla_broker_cluster as cluster;

@@ -132,6 +132,12 @@ fn encode_broker(out: &mut Exposition, services: &Services) {
 }
 
 fn encode_disks(out: &mut Exposition, services: &Services) {
+    let help =
+        "0 with enough free space, 1 when the disk is nearly full, 2 when producers are refused";
+    let mut levels = out.family("ottla_log_directory_space_level", Kind::Gauge, help);
+    for (path, level) in services.replicas.space_levels() {
+        levels.series(&Labels::of(&[("directory", &path.display())]), level as u8);
+    }
     let directories = services.replicas.directories();
     for (of, help, value) in [
         ("total", "Size of a log directory's disk", (|space| space.total) as fn(&DiskSpace) -> u64),

@@ -4,11 +4,12 @@
 //! `partition::plan`), or a change without consent where it cannot be undone.
 
 use clap::{Args, Subcommand};
+use ottla_client::configs::{self, Change, Resource};
 use ottla_client::connection::{Connection, api_name};
 use ottla_client::metadata::ClusterView;
 use ottla_client::offsets::Partition;
 use ottla_client::quorum::{self, Quorum};
-use ottla_client::{admin, replicas};
+use ottla_client::{Client, admin, replicas};
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
@@ -202,6 +203,17 @@ fn only_there(view: &ClusterView, id: i32, plan: &[Step]) -> Option<Failure> {
     (!lost.is_empty()).then(|| failure.fix(fix))
 }
 
+/// Keeps new partitions off a broker (KIP-1066); returns a note. Older clusters cannot, which stops nothing.
+async fn cordon(client: &Client, id: i32) -> String {
+    let change = [("cordoned.log.dirs".to_owned(), Change::Set("*".to_owned()))];
+    match configs::alter(client, &Resource::Broker(Some(id)), &change, admin::Effect::Apply).await {
+        Ok(verdict) if verdict.code.is_none() => {
+            format!("broker {id} gets no new partitions while it has cordoned.log.dirs=*")
+        }
+        _ => format!("warning: broker {id} could not be cordoned and may get new partitions"),
+    }
+}
+
 async fn remove(context: &Context, args: &RemoveArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let view = client.metadata(None).await?;
@@ -235,6 +247,7 @@ async fn remove(context: &Context, args: &RemoveArgs) -> Result<Report, Failure>
         Consent::Withheld(answer) => return Ok(*answer),
         Consent::Given => steps("broker remove", &plan),
     };
+    let report = if alive { report.note(cordon(&client, args.id).await) } else { report };
     if !plan.is_empty() {
         let failures = partition::carry_out(&client, &plan, context.wait(args.wait)).await?;
         if !failures.is_empty() {

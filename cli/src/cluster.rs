@@ -7,6 +7,7 @@
 mod quorum;
 mod recover;
 mod replication;
+mod resilience;
 mod restore;
 mod secret;
 
@@ -174,8 +175,14 @@ async fn health(context: &Context) -> Result<Report, Failure> {
     let controller = controller(&client, &view).await?;
     let mut found = findings(&view, controller);
     found.extend(replication_findings(&view));
+    found.extend(resilience::of_racks(&view));
+    found.extend(resilience::of_free_space(&client, &view).await);
     match voters::describe(&client).await {
-        Ok(quorum) => found.extend(voter_findings(&quorum)),
+        Ok(quorum) => {
+            found.extend(voter_findings(&quorum));
+            let voters = quorum.partition.current_voters.iter().map(|state| state.replica_id.0);
+            found.extend(resilience::of_voters(&view, &voters.collect::<Vec<_>>()));
+        }
         // Metadata in ZooKeeper.
         Err(ClientError::Unsupported { .. }) => {}
         Err(error) => found.push(Finding::error("controller", error.to_string())),

@@ -143,6 +143,8 @@ pub struct FetchConfig {
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogConfig {
     pub dirs: Vec<PathBuf>,
+    /// Producers are refused with less free space; `None` derives it from the disk's size.
+    pub min_free_bytes: Option<u64>,
     pub retention_check_interval: Duration,
     /// Pause after start before retention first runs.
     pub initial_task_delay: Duration,
@@ -417,6 +419,7 @@ impl LogConfig {
         };
         Ok(Self {
             dirs: dirs.into_iter().map(PathBuf::from).collect(),
+            min_free_bytes: u64::try_from(typed.long("ottla.log.dir.min.free.bytes")?).ok(),
             retention_check_interval: typed.millis("log.retention.check.interval.ms")?,
             initial_task_delay: typed.millis("log.initial.task.delay.ms")?,
             recovery_checkpoint_interval: typed

@@ -32,10 +32,16 @@ groups:
         labels: {severity: page}
         annotations: {summary: "A log directory of {{ $labels.instance }} is out of use: its log says why"}
       - alert: OttlaDiskNearlyFull
-        expr: ottla_log_directory_usable_bytes / ottla_log_directory_total_bytes < 0.1
+        expr: |
+          ottla_log_directory_usable_bytes / ottla_log_directory_total_bytes < 0.1
+          or (ottla_log_directory_usable_bytes / ottla_log_directory_total_bytes and ottla_log_directory_space_level > 0)
         for: 10m
         labels: {severity: page}
         annotations: {summary: "{{ $labels.directory }} of {{ $labels.instance }} has {{ $value | humanizePercentage }} left"}
+      - alert: OttlaDiskFull
+        expr: ottla_log_directory_space_level == 2
+        labels: {severity: page}
+        annotations: {summary: "{{ $labels.directory }} of {{ $labels.instance }} refuses producers: delete topics, lower retention or enlarge the disk"}
       - alert: OttlaReplicasBehind
         expr: sum(kafka_server_replicamanager_underreplicatedpartitions) > 0
         for: 15m

@@ -17,6 +17,7 @@ pub(crate) mod group;
 pub(crate) mod relocation;
 pub mod remote;
 pub mod returns;
+mod space;
 mod submission;
 mod watches;
 

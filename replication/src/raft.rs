@@ -23,6 +23,7 @@ mod remote_marks;
 mod rpc;
 mod runtime;
 mod snapshot;
+pub(crate) mod space;
 mod state_machine;
 pub mod succession;
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod directories;
 mod failures;
 mod moves;
 mod opened;
+mod space;
 mod upkeep;
 
 use std::collections::BTreeMap;
@@ -318,6 +319,7 @@ impl Replicas {
             }
             None => {
                 let directory = self.place(new)?;
+                space::admit_new_log(&directory, new).map_err(failed)?;
                 let log = self
                     .create_log(&directory, new, now)
                     .inspect_err(|error| directory.note(error))

@@ -11,6 +11,7 @@ mod boot;
 mod folder_name;
 mod health;
 mod placement;
+mod space;
 #[cfg(test)]
 mod tests;
 
@@ -33,6 +34,7 @@ pub use boot::{BOOT_FILE, is_noted};
 pub use folder_name::{FolderName, FolderStage};
 pub use health::{DirHealth, is_disk_fault};
 pub use placement::{Candidate, place};
+pub use space::{SpaceGuard, SpaceLevel, Writer};
 
 /// The file whose lock says that a process uses the directory, as Kafka's `LogManager` names it.
 pub const LOCK_FILE: &str = ".lock";
@@ -154,6 +156,8 @@ impl LogDir {
         })?;
         let was_new = MetaProperties::read(&*fs, &path)?.is_none();
         let (meta, directory_id) = identify(&*fs, &path, identity)?;
+        let health = Arc::new(DirHealth::noting(path.clone(), Arc::clone(&fs)));
+        health.space().make_room(0);
         let machine_restarted = boot::is_another(&*fs, &path).map_err(io)?;
         let was_clean = take_clean_shutdown(&*fs, &path)?;
         if was_clean.is_none() {
@@ -162,7 +166,7 @@ impl LogDir {
             fs.sync_dir(&path).map_err(io)?;
         }
         Ok(Self {
-            health: Arc::new(DirHealth::noting(path.clone(), Arc::clone(&fs))),
+            health,
             fs,
             path,
             meta,
@@ -420,5 +424,6 @@ pub fn is_directory_file(name: &str) -> bool {
         || name == LOCK_FILE
         || name == CLEAN_SHUTDOWN_FILE
         || name == boot::BOOT_FILE
+        || name == space::RESERVE_FILE
         || CheckpointKind::of(name).is_some()
 }

@@ -64,6 +64,9 @@ pub(crate) struct Beat {
     /// The offset up to which it has applied the metadata log.
     pub(crate) applied: i64,
     pub(crate) intent: Going,
+    /// A log directory refuses producers. Earlier releases neither send nor read it.
+    #[serde(default)]
+    pub(crate) disk_full: bool,
 }
 
 /// What a broker is about to do: [`ottla_coordinator::metadata::Intent`] on the wire.

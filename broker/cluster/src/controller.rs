@@ -14,7 +14,7 @@ use ottla_coordinator::metadata::{
     AllocateProducerIds, AssignDirectories, BrokerRecord, BrokerSessions, BrokerState,
     ChangeBrokerState, CompleteReassignment, ControllerError, CreateTopics, DirectoryAssignment,
     ForgetTiers, FormAnew, FormCluster, Heartbeat, Intent, NewTopic, RecoverCluster,
-    RegisterBroker, SetStoreMarker, TakeDirectoriesOffline, Validation,
+    RegisterBroker, SetDiskFull, SetStoreMarker, TakeDirectoriesOffline, Validation,
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
@@ -310,7 +310,7 @@ impl ControllerService {
         if !self.cluster.as_ref().is_some_and(|cluster| cluster.controller().here) {
             return Err(ErrorCode::NotController);
         }
-        let Beat { node, epoch, applied, intent } = beat;
+        let Beat { node, epoch, applied, intent, disk_full } = beat;
         let (id, applied) = (NodeId(node), Offset(applied));
         let intent = match intent {
             Going::On => Intent::Stay,
@@ -323,6 +323,10 @@ impl ControllerService {
             Err(error) => return Ok(refusal(&error)),
         };
         self.hear(id, epoch);
+        // A hint for placement is not worth a failed write, which would stop this controller.
+        if image.has_full_disk(id) != disk_full && self.metadata.partition().make_room(0) {
+            self.metadata.submit(SetDiskFull { broker: id, is_full: disk_full }).await?;
+        }
         let Some(change) = change else {
             let fenced = image.broker(id).is_none_or(|broker| broker.fenced);
             return Ok(OrderAnswer::Beaten { fenced });

@@ -131,6 +131,10 @@ impl LocalGroups {
         let _first = self.parts.set((Arc::clone(peers), Arc::clone(replicas)));
     }
 
+    pub(crate) fn replicas(&self) -> Option<&Replicas> {
+        self.parts.get().map(|(_, replicas)| &**replicas)
+    }
+
     pub(crate) fn settings(&self) -> GroupSettings {
         self.settings.clone()
     }

@@ -260,6 +260,7 @@ impl Membership {
             epoch: self.epoch.load(Ordering::Acquire),
             applied: self.parts.metadata.image().end().0,
             intent,
+            disk_full: self.parts.cluster.groups.replicas().is_some_and(|all| all.has_full_disk()),
         };
         let heard =
             self.parts.orders.pass_on(&self.parts.cluster, &Order::Beat(beat), BEAT_WITHIN).await;

@@ -56,6 +56,7 @@ pub fn spawn(tasks: &mut JoinSet<()>, upkeep: Upkeep) {
     let upkeep = Arc::new(upkeep);
     let config = upkeep.config.get();
     let log = &config.broker.log;
+    upkeep.replicas.set_min_free(log.min_free_bytes);
     let interval = log.recovery_checkpoint_interval;
     let every = Schedule { first: interval.min(RECOVERED_AFTER), interval };
     tasks.spawn(periodic(Arc::clone(&upkeep), every, recovery_points));
@@ -101,6 +102,7 @@ async fn periodic(upkeep: Arc<Upkeep>, schedule: Schedule, step: Step) {
 }
 
 fn retention(upkeep: &Upkeep) {
+    upkeep.replicas.make_room_to_delete();
     upkeep.replicas.apply_retention(upkeep.clock.now());
 }
 
@@ -122,6 +124,16 @@ fn removals(upkeep: &Upkeep) {
 
 fn directories(upkeep: &Upkeep) {
     upkeep.replicas.probe_directories();
+    free_space(upkeep);
+}
+
+fn free_space(upkeep: &Upkeep) {
+    upkeep.replicas.set_min_free(upkeep.config.get().broker.log.min_free_bytes);
+    if upkeep.replicas.has_full_disk() {
+        // Producers wait for the space of what was deleted.
+        removals(upkeep);
+    }
+    upkeep.replicas.refresh_space();
 }
 
 fn flushes(upkeep: &Upkeep) {

@@ -506,7 +506,7 @@ impl MetadataService {
         names: Vec<String>,
     ) -> Result<Vec<(String, ErrorCode)>, ErrorCode> {
         let (image, settings) = (self.image(), &self.parts.settings);
-        let brokers = image.brokers().count();
+        let brokers = image.brokers().filter(|of| !image.is_cordoned(of.registration.id)).count();
         let topics = names.iter().map(|name| settings.automatic_topic(&image, name, brokers));
         let topics = topics.collect();
         let command = CreateTopics { topics, ..CreateTopics::default() };

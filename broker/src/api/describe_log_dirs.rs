@@ -5,7 +5,7 @@
 //! that is out of use answers KAFKA_STORAGE_ERROR. A replica that is being moved stands in both, in the
 //! second as a future one with what it lacks (KIP-113). Sizes are those on the disk; where a leader has a
 //! second tier for a partition, too, a tagged field of ours tells of it ([`PartitionTier`]).
-//! Differences from Apache Kafka: no directory is ever cordoned.
+//! Differences from Apache Kafka: only a whole broker is cordoned; a tagged field marks a disk that fills.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,12 +19,15 @@ use ottla_protocol::messages::{
 use ottla_protocol::model::{TopicName, TopicPartition};
 use ottla_replication::partition::Partition;
 use ottla_replication::replicas::{DirectoryReport, FutureReplica};
+use ottla_storage::log_dir::SpaceLevel;
 use ottla_tiering::standing;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 use crate::metadata::service::METADATA_TOPIC;
 
+/// Tagged field of a directory in DescribeLogDirs: its `SpaceLevel` as one byte, unless that is `Enough`.
+pub const SPACE_LEVEL_TAG: i32 = 10_040;
 const UNKNOWN_SPACE: i64 = -1;
 
 #[derive(Debug)]
@@ -90,12 +93,21 @@ fn result(
     let bytes = |bytes: Option<u64>| {
         bytes.map_or(UNKNOWN_SPACE, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX))
     };
-    DescribeLogDirsResult::default()
+    let mut result = DescribeLogDirsResult::default()
         .with_error_code(code.code())
         .with_log_dir(wire::text(&directory.path.to_string_lossy()))
         .with_topics(topics)
         .with_total_bytes(bytes(directory.space.map(|space| space.total)))
-        .with_usable_bytes(bytes(directory.space.map(|space| space.available)))
+        .with_usable_bytes(bytes(directory.space.map(|space| space.available)));
+    result.is_cordoned =
+        ctx.version >= 5 && ctx.services.metadata.image().is_cordoned(ctx.services.node_id);
+    let level = ctx.services.replicas.space_levels().find(|(path, _)| *path == directory.path);
+    if let Some((_, level)) =
+        level.filter(|(_, level)| ctx.version >= 4 && *level != SpaceLevel::Enough)
+    {
+        result.unknown_tagged_fields.insert(SPACE_LEVEL_TAG, vec![level as u8].into());
+    }
+    result
 }
 
 fn moving(future: &FutureReplica) -> DescribeLogDirsPartition {

@@ -281,7 +281,11 @@ pub async fn replica_sizes(client: &Client, view: &ClusterView) -> ReplicaSizes 
     sizes
 }
 
-async fn log_dirs(client: &Client, broker: i32) -> Result<DescribeLogDirsResponse, ClientError> {
+/// A broker's log directories.
+pub async fn log_dirs(
+    client: &Client,
+    broker: i32,
+) -> Result<DescribeLogDirsResponse, ClientError> {
     let request = |_| DescribeLogDirsRequest::default().with_topics(None);
     let patience = SIZES_WITHIN.min(client.options().patience);
     client.broker_in(Lane::Requests, broker, request, patience).await

@@ -60,6 +60,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
          switches it off. With `https://` before it the port speaks TLS, by the `ssl.` keys or those with \
          `listener.name.http.` before them.",
     ),
+    broker("ottla.log.dir.min.free.bytes", Long).default("-1").at_least(-1).cluster_wide().used(
+        "Free space on a log directory's disk below which producers are refused. -1 is 256 MiB, or a tenth \
+         of the disk if that is less.",
+    ),
     broker("ottla.published.port", Int).default("0").between(0, 65_535).used(
         "Port of the host that is forwarded to the first listener of a container: what clients on the \
          host are told with `advertised.listeners=auto`. 0 is the listener's own port.",

@@ -14,7 +14,8 @@ pub(super) const CLIENT_METRICS: Reason =
 pub(super) const COORDINATOR_BATCHING: Reason =
     Reason::harmless("coordinators batch by themselves and load with a bounded buffer.");
 pub(super) const CORDON: Reason = Reason::data(
-    "log directories cannot be cordoned, so new partitions are placed in all of them.",
+    "single log directories cannot be cordoned; only `*`, set on a running broker, keeps new partitions \
+     away.",
 );
 pub(super) const EXPRESSIONS: Reason = Reason::harmless(
     "topics are matched with a group's regular expressions as soon as they change.",

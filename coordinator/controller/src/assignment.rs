@@ -62,14 +62,20 @@ pub(super) fn place(
     factor: i16,
     random: &mut Random,
 ) -> Result<Vec<Vec<NodeId>>, PlacementError> {
-    let brokers = image
+    let mut brokers: Vec<UsableBroker> = image
         .brokers()
+        .filter(|broker| !image.is_cordoned(broker.registration.id))
         .filter(|broker| broker.fenced || !broker.in_controlled_shutdown)
         .map(|broker| UsableBroker {
             id: broker.registration.id,
             rack: broker.registration.rack.clone(),
             fenced: broker.fenced,
-        });
+        })
+        .collect();
+    // A broker with a full disk is the last choice, like a fenced one, unless there is no better one.
+    if brokers.iter().any(|broker| !broker.fenced && !image.has_full_disk(broker.id)) {
+        brokers.iter_mut().for_each(|broker| broker.fenced |= image.has_full_disk(broker.id));
+    }
     placement::place(brokers, partitions, factor, random)
 }
 

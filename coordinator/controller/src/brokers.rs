@@ -11,6 +11,7 @@ use ottla_protocol::model::{NodeId, Uuid};
 
 use super::decide::{Command, DecideContext, Decision};
 use super::elections::changes_for_broker;
+use super::eligibility::uncordon;
 use super::error::ControllerError;
 use super::features::{self, SUPPORTED_FEATURES, TIERS};
 use super::identity_records::{self, INCARNATION};
@@ -229,6 +230,7 @@ impl Command for UnregisterBroker {
             return Decision::answer(Err(error));
         }
         let mut records = changes_for_broker(image, self.id, false);
+        records.extend(uncordon(image, self.id));
         records.push(MetadataRecord::BrokerRemoved { id: self.id });
         Decision { records, reply: Ok(()) }
     }

@@ -25,6 +25,7 @@ mod delegation;
 mod delta;
 mod directories;
 mod elections;
+mod eligibility;
 mod error;
 mod features;
 mod formations;
@@ -72,6 +73,7 @@ pub use directories::{
     UNASSIGNED_DIRECTORY,
 };
 pub use elections::{ElectLeaders, ElectLeadersReply, ElectionType, TopicElections};
+pub use eligibility::SetDiskFull;
 pub use error::ControllerError;
 pub use features::{
     FeatureUpdate, GROUP_VERSION, METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION,

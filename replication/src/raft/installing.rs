@@ -51,6 +51,7 @@ impl Sink {
 
 impl SnapshotSink for Sink {
     fn write(&mut self, bytes: Bytes) -> io::Result<()> {
+        self.log.admit_snapshot(self.arrived.log.manifest().log_bytes, bytes.len())?;
         self.arrived.log.write(bytes, self.log.now()).map_err(io::Error::other)
     }
 

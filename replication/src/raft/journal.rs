@@ -23,7 +23,7 @@ use std::sync::Arc;
 use ottla_protocol::model::Offset;
 use ottla_storage::flush::{FlushJob, FlushTarget, FlushTicket};
 use ottla_storage::fs::{File, FileSystem, OpenMode};
-use ottla_storage::log_dir::is_disk_fault;
+use ottla_storage::log_dir::{SpaceGuard, is_disk_fault};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -176,6 +176,11 @@ impl Journal {
         }))
     }
 
+    /// The free space of its log directory.
+    pub(super) fn space(&self) -> &SpaceGuard {
+        self.home.health.space()
+    }
+
     /// What is known of a group, durable or not yet.
     #[must_use]
     pub fn group(&self, group: GroupId) -> Option<GroupRecords> {
@@ -254,7 +259,12 @@ impl Journal {
             record::encode_all(records, &mut body);
             frame::push(&mut bytes, inner.len, inner.synced, &body);
         }
-        if let Err(error) = inner.file.write_all_at(&[IoSlice::new(&bytes)], inner.len) {
+        let write = || inner.file.write_all_at(&[IoSlice::new(&bytes)], inner.len);
+        let written = write().or_else(|error| match error.kind() {
+            io::ErrorKind::StorageFull if self.space().make_room(bytes.len()) => write(),
+            _ => Err(error),
+        });
+        if let Err(error) = written {
             // A part of it may stand there: the next write begins at the same place.
             if let Err(error) = inner.file.set_len(inner.len) {
                 inner.fail(&self.home, &error);

@@ -90,6 +90,7 @@ impl GroupRpc for Group {
     ) -> GroupAnswer<AppendEntriesResponse<TypeConfig>> {
         let (raft, log) = (self.raft.clone(), Arc::clone(&self.log));
         Box::pin(async move {
+            log.admit_entries(&request.entries).map_err(fault)?;
             for entry in &request.entries {
                 if let Payload::Batch(Batch::Received(bytes)) = &entry.payload {
                     check_batch(bytes, entry.term.term).map_err(fault)?;

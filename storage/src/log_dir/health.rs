@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use super::boot;
+use super::space::SpaceGuard;
 use crate::fs::FileSystem;
 
 /// The health of one log directory, shared by everything that works in it. A look at it is one
@@ -19,17 +20,24 @@ pub struct DirHealth {
     offline: OnceLock<String>,
     /// Where a failed sync is noted.
     fs: Option<Arc<dyn FileSystem>>,
+    space: SpaceGuard,
 }
 
 impl DirHealth {
     /// A directory that works.
     #[must_use]
     pub const fn new(path: PathBuf) -> Self {
-        Self { path, offline: OnceLock::new(), fs: None }
+        Self { path, offline: OnceLock::new(), fs: None, space: SpaceGuard::new(None) }
     }
 
     pub(super) fn noting(path: PathBuf, fs: Arc<dyn FileSystem>) -> Self {
-        Self { path, offline: OnceLock::new(), fs: Some(fs) }
+        let space = SpaceGuard::new(Some((Arc::clone(&fs), path.clone())));
+        Self { path, offline: OnceLock::new(), fs: Some(fs), space }
+    }
+
+    /// The free space of its disk.
+    pub const fn space(&self) -> &SpaceGuard {
+        &self.space
     }
 
     /// As [`Self::go_offline`], after a sync that failed: of what it was to cover any block may be

@@ -113,6 +113,7 @@ fn look(
     {
         under_way.begin(METADATA_GROUP, change);
     }
+    leave_full_disks(cluster, image, under_way);
     // Members change by steps of this task, and what is wanted by the metadata.
     let basis = Some((image.end(), cluster.groups.changes()));
     if under_way.settled == basis {
@@ -149,6 +150,33 @@ fn look(
     }
     under_way.settled = basis.filter(|_| settled && !busy);
     busy
+}
+
+/// Moves leadership from a full disk to a broker that has space, so that producers can go on.
+fn leave_full_disks(cluster: &Cluster, image: &MetadataImage, under_way: &mut UnderWay) {
+    let Some(replicas) = cluster.groups.replicas().filter(|all| all.has_full_disk()) else {
+        return;
+    };
+    // A controller of an earlier release records no full disks; leadership would go round in circles.
+    if !image.has_full_disk(cluster.me) {
+        return;
+    }
+    let has_space =
+        |node| image.is_active(node) && cluster.hears(node) && !image.has_full_disk(node);
+    for group in cluster.groups.led() {
+        let id = group.id();
+        if under_way.groups.len() < AT_ONCE
+            && !under_way.groups.contains(&id)
+            && replicas.is_on_full_disk(group.partition().name())
+            && let Some(heir) = group.heir(has_space)
+        {
+            under_way.begin(id, async move {
+                if let Err(error) = group.transfer(heir).await {
+                    tracing::debug!(group = %id, %error, "leadership stays on the full disk");
+                }
+            });
+        }
+    }
 }
 
 /// The group as this replica, its leader, sees it.

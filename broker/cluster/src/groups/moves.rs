@@ -189,7 +189,9 @@ pub async fn prefer(
             };
             let Some(preferred) = state.preferred_leader() else { continue };
             let now = leaders.view(id.topic, id.partition, state);
-            let fit = image.is_active(preferred) && now.isr.contains(&preferred);
+            let fit = image.is_active(preferred)
+                && now.isr.contains(&preferred)
+                && !image.has_full_disk(preferred);
             if fit && preferred != cluster.me && !state.is_reassigning() {
                 let (topic, partition) = (id.topic.as_u128(), id.partition.get());
                 moves.push(Move { topic, partition, to: preferred.0 });

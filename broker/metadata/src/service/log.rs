@@ -143,6 +143,7 @@ impl MetadataLog {
     ) -> Result<Offset, MetadataError> {
         let batch = encode(records, now)?;
         let frame_bytes = batch.payload.len();
+        self.partition.make_room(frame_bytes);
         let origin = AppendOrigin::Coordinator;
         let wait = Countdown::held();
         let batch = SubmittedBatch { batch, origin, frame_bytes };

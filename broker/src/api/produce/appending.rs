@@ -74,6 +74,9 @@ impl Sending<'_> {
         }
         // Kafka tells where the log starts when it was the log that refused the records.
         let log_start = || partition.watermarks().log_start;
+        partition
+            .admit_produce(records.len())
+            .map_err(|error| Refusal::of_log(&error, log_start()))?;
         let batch = validate(records, topic.rules_for(ctx.version), ctx.now.wall)
             .map_err(|error| Refusal::of_batch(&error, log_start()))?;
         let count = u64::try_from(batch.records_count()).unwrap_or(0);

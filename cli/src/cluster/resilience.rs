@@ -1,0 +1,137 @@
+//! Findings of `cluster health` about the next failure: too few voters, a majority in one rack, a disk that
+//! fills.
+//!
+//! Owns: these findings, each with its fix. Never: reports a broker that cannot be reached.
+
+use std::collections::BTreeSet;
+
+use ottla_broker::SPACE_LEVEL_TAG;
+use ottla_client::metadata::ClusterView;
+use ottla_client::{Client, admin};
+use ottla_storage::log_dir::SpaceLevel;
+
+use super::{Finding, ranges};
+use crate::units;
+
+/// The fewest voters, or racks, of which one may fail.
+const SAFE: usize = 3;
+
+fn warning(subject: impl Into<String>, finding: String) -> Finding {
+    Finding { severity: "warning", subject: subject.into(), finding }
+}
+
+fn racks(view: &ClusterView) -> BTreeSet<&str> {
+    view.brokers.iter().filter_map(|broker| broker.rack.as_deref()).collect()
+}
+
+/// The rack without which these nodes have no majority. Smaller groups have a warning of their own.
+fn critical_rack<'a>(view: &'a ClusterView, nodes: &[i32]) -> Option<&'a str> {
+    let racks = Some(racks(view)).filter(|racks| racks.len() > 1 && nodes.len() >= SAFE)?;
+    racks.into_iter().find(|rack| {
+        let there = view.brokers.iter().filter(|broker| broker.rack.as_deref() == Some(rack));
+        there.filter(|broker| nodes.contains(&broker.id)).count() * 2 >= nodes.len()
+    })
+}
+
+fn rack_fix(view: &ClusterView, command: &str) -> String {
+    let first = if racks(view).len() < SAFE { "add a broker in a third rack, then " } else { "" };
+    format!("{first}spread them with {command}")
+}
+
+pub(super) fn of_voters(view: &ClusterView, voters: &[i32]) -> Option<Finding> {
+    if voters.len() < SAFE && view.brokers.len() > 1 {
+        let nodes: Vec<String> = voters.iter().map(|id| format!("node {id}")).collect();
+        let text = format!(
+            "the metadata has only {}: without {} the cluster has no controller; `ottla cluster quorum add ID` \
+             adds one, and {SAFE} survive a failure",
+            units::count(voters.len(), "voter"),
+            nodes.join(" or ")
+        );
+        return Some(warning("controller", text));
+    }
+    let (rack, fix) =
+        (critical_rack(view, voters)?, rack_fix(view, "`ottla cluster quorum add` and `remove`"));
+    Some(warning(
+        "controller",
+        format!("the metadata voters have no majority without rack {rack}; {fix}"),
+    ))
+}
+
+pub(super) fn of_racks(view: &ClusterView) -> Vec<Finding> {
+    let (mut found, fix) = (Vec::new(), rack_fix(view, "`ottla partition move`"));
+    for topic in &view.topics {
+        for rack in racks(view) {
+            let there = topic
+                .partitions
+                .iter()
+                .filter(|of| critical_rack(view, &of.replicas) == Some(rack));
+            let list = ranges(&there.map(|of| of.index).collect::<Vec<_>>());
+            if !list.is_empty() {
+                let text = format!(
+                    "the replicas of partitions {list} have no majority without rack {rack}; {fix}"
+                );
+                found.push(warning(format!("topic {}", topic.name), text));
+            }
+        }
+    }
+    found
+}
+
+pub(super) async fn of_free_space(client: &Client, view: &ClusterView) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for broker in &view.brokers {
+        let Ok(response) = admin::log_dirs(client, broker.id).await else { continue };
+        for dir in response.results {
+            let code = dir.unknown_tagged_fields.get(&SPACE_LEVEL_TAG).and_then(|tag| tag.first());
+            let (severity, state) = match code.copied().map(SpaceLevel::from_code) {
+                Some(SpaceLevel::Low) => ("warning", "nearly full"),
+                Some(SpaceLevel::Full) => ("error", "full and refuses producers"),
+                _ => continue,
+            };
+            let finding = format!(
+                "the disk of {} is {state} ({} free); delete topics, lower retention or enlarge it",
+                &*dir.log_dir,
+                units::bytes(dir.usable_bytes)
+            );
+            found.push(Finding { severity, subject: format!("broker {}", broker.id), finding });
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_client::metadata::{BrokerView, PartitionView, TopicView};
+
+    use super::*;
+
+    #[test]
+    fn a_majority_in_one_rack_is_named() {
+        let broker = |(id, rack): (i32, &str)| BrokerView {
+            id,
+            rack: Some(rack.to_owned()),
+            host: String::new(),
+            port: 0,
+        };
+        let partition = |index, replicas: [i32; 3]| PartitionView {
+            index,
+            replicas: replicas.into(),
+            ..PartitionView::default()
+        };
+        let partitions = vec![partition(0, [1, 3, 4]), partition(1, [1, 2, 3])];
+        let mut view = ClusterView {
+            brokers: (1..).zip(["a", "a", "b", "c"]).map(broker).collect(),
+            topics: vec![TopicView { partitions, ..TopicView::default() }],
+            ..ClusterView::default()
+        };
+        let found = of_racks(&view);
+        assert!(
+            matches!(&found[..], [one] if one.finding.contains("partitions 1 have no majority without rack a")),
+            "{found:?}"
+        );
+        assert!(of_voters(&view, &[1, 2, 4]).unwrap().finding.contains("rack a"));
+        assert_eq!(of_voters(&view, &[1, 3, 4]), None);
+        view.brokers = (1..).zip(["a"; 4]).map(broker).collect();
+        assert_eq!(of_racks(&view), [], "there is no other rack");
+    }
+}

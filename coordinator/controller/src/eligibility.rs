@@ -1,0 +1,66 @@
+//! Brokers that should get no new partitions: cordoned ones, and those with a full disk.
+//!
+//! Owns: both marks in the metadata. They are config records, which earlier releases keep and ignore. Never:
+//! measures a disk, or places replicas.
+
+use ottla_protocol::model::NodeId;
+
+use super::decide::{Command, DecideContext, Decision};
+use super::identity_records::RESOURCE;
+use super::image::{ConfigResource, MetadataImage};
+use super::record::{MetadataRecord, ResourceType};
+
+/// KIP-1066; `ottla broker remove` sets it to `*`.
+const CORDONED: &str = "cordoned.log.dirs";
+
+fn full_key(broker: NodeId) -> String {
+    format!("disk.full.{broker}")
+}
+
+fn config(name: String, key: String, value: Option<&str>) -> MetadataRecord {
+    MetadataRecord::Config {
+        resource: ResourceType::Broker,
+        name,
+        key,
+        value: value.map(str::to_owned),
+    }
+}
+
+impl MetadataImage {
+    #[must_use]
+    pub fn is_cordoned(&self, broker: NodeId) -> bool {
+        self.config(&ConfigResource::broker(broker), CORDONED) == Some("*")
+    }
+
+    /// Whether the broker's last heartbeat reported a log directory that refuses producers.
+    #[must_use]
+    pub fn has_full_disk(&self, broker: NodeId) -> bool {
+        self.config(&ConfigResource::new(ResourceType::Broker, RESOURCE), &full_key(broker))
+            .is_some()
+    }
+}
+
+/// A later broker with the id of one that is unregistered must not inherit its cordon.
+pub(super) fn uncordon(image: &MetadataImage, broker: NodeId) -> Option<MetadataRecord> {
+    image.is_cordoned(broker).then(|| config(broker.to_string(), CORDONED.to_owned(), None))
+}
+
+/// Records whether a broker has a full disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SetDiskFull {
+    pub broker: NodeId,
+    pub is_full: bool,
+}
+
+impl Command for SetDiskFull {
+    type Reply = ();
+
+    fn decide(self, image: &MetadataImage, _context: &mut DecideContext<'_>) -> Decision<()> {
+        if image.has_full_disk(self.broker) == self.is_full {
+            return Decision::answer(());
+        }
+        let record =
+            config(RESOURCE.to_owned(), full_key(self.broker), self.is_full.then_some("true"));
+        Decision { records: vec![record], reply: () }
+    }
+}

@@ -1,0 +1,51 @@
+//! What a follower accepts while its disk is full.
+//!
+//! Owns: refusing batches before Raft sees them. A write that fails ends the Raft instance; a refused request
+//! is retried by the leader, and the replica keeps voting and applying retention. Never: a limit.
+
+use std::io;
+
+use ottla_protocol::model::Uuid;
+use ottla_storage::log_dir::{SpaceGuard, Writer};
+
+use super::group_log::GroupLog;
+use super::{Batch, Entry, Payload};
+
+/// Kafka's `Uuid.METADATA_TOPIC_ID`.
+const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
+/// A snapshot up to this size is always accepted: it replaces a log that the leader has deleted.
+const SMALL_SNAPSHOT_BYTES: u64 = 64 << 10;
+
+/// Accounts for bytes of a log other than a producer's. Only the metadata may use the reserve.
+pub(crate) fn admit_replica(
+    space: &SpaceGuard,
+    (topic_id, topic): (Uuid, &str),
+    bytes: usize,
+) -> io::Result<()> {
+    if topic_id != METADATA_TOPIC_ID {
+        return space.admit(Writer::replica_of(topic), bytes);
+    }
+    space.make_room(bytes).then_some(()).ok_or_else(|| io::ErrorKind::StorageFull.into())
+}
+
+impl GroupLog {
+    pub(super) fn admit_entries(&self, entries: &[Entry]) -> io::Result<()> {
+        let size = |entry: &Entry| match &entry.payload {
+            Payload::Batch(Batch::Received(bytes)) => bytes.len(),
+            _ => 0,
+        };
+        match entries.iter().map(size).sum() {
+            0 => Ok(()),
+            bytes => self.admit(bytes),
+        }
+    }
+
+    /// Accounts for one piece of a snapshot that has `log_bytes` of batches in all.
+    pub(super) fn admit_snapshot(&self, log_bytes: u64, piece: usize) -> io::Result<()> {
+        if log_bytes > SMALL_SNAPSHOT_BYTES { self.admit(piece) } else { Ok(()) }
+    }
+
+    fn admit(&self, bytes: usize) -> io::Result<()> {
+        admit_replica(self.journal.space(), (self.id.topic, &self.partition.name().topic), bytes)
+    }
+}

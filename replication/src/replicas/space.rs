@@ -1,0 +1,66 @@
+//! The free space of all log directories.
+//!
+//! Owns: measuring each, and reporting their levels. Never: a limit, or when it is measured.
+
+use std::path::Path;
+
+use ottla_protocol::model::TopicPartition;
+use ottla_storage::LogError;
+use ottla_storage::log_dir::{DirHealth, SpaceLevel};
+
+use super::directories::Directory;
+use super::{NewPartition, Replicas};
+use crate::raft::space::admit_replica;
+
+/// About what the folder and the files of an empty log take.
+const EMPTY_LOG_BYTES: usize = 16 << 10;
+
+/// A log that is refused here is created once there is space.
+pub(super) fn admit_new_log(directory: &Directory, new: &NewPartition) -> Result<(), LogError> {
+    let health = directory.log_dir().health();
+    admit_replica(health.space(), (new.topic_id, &new.name.topic), EMPTY_LOG_BYTES).map_err(
+        |source| LogError::Io { action: "create a log in", path: health.path().to_owned(), source },
+    )
+}
+
+impl Replicas {
+    fn online_health(&self) -> impl Iterator<Item = &DirHealth> {
+        let online = self.directories.all().iter().filter(|directory| directory.is_online());
+        online.map(|directory| &**directory.log_dir().health())
+    }
+
+    /// Applies `ottla.log.dir.min.free.bytes`.
+    pub fn set_min_free(&self, bytes: Option<u64>) {
+        self.online_health().for_each(|health| health.space().set_min_free(bytes));
+    }
+
+    /// Measures every disk, and maintains its reserve file.
+    pub fn refresh_space(&self) {
+        self.online_health().for_each(|health| health.space().refresh());
+    }
+
+    /// Deleting segments first writes a little: a new segment, a producer snapshot.
+    pub fn make_room_to_delete(&self) {
+        for health in self.online_health().filter(|of| of.space().level() == SpaceLevel::Full) {
+            health.space().make_room(0);
+        }
+    }
+
+    /// The level of each directory that is in use, without a disk access.
+    pub fn space_levels(&self) -> impl Iterator<Item = (&Path, SpaceLevel)> {
+        self.online_health().map(|health| (health.path(), health.space().level()))
+    }
+
+    /// Whether any directory refuses producers.
+    pub fn has_full_disk(&self) -> bool {
+        self.space_levels().any(|(_, level)| level == SpaceLevel::Full)
+    }
+
+    /// Whether the directory of this partition does.
+    pub fn is_on_full_disk(&self, name: &TopicPartition) -> bool {
+        let partitions = self.partitions.read();
+        partitions
+            .get(name)
+            .is_some_and(|of| of.directory.home().health.space().level() == SpaceLevel::Full)
+    }
+}
