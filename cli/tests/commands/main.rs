@@ -7,6 +7,7 @@
 mod broker_log;
 mod certificates;
 mod configuration;
+mod disasters;
 mod doctor;
 mod kafka_tools;
 mod lifetime;

@@ -132,12 +132,14 @@ fn a_broker_that_is_stopped_can_be_removed() {
     assert!(moved.err.contains("repeat this") || moved.err.contains("stop it"), "{}", moved.err);
     let stop = until(&cluster, "broker remove 3 --yes --wait", |said| said.err.contains("stop it"));
     assert_eq!(stop.code, 0);
+    done(&cluster, "topic create later:6:2");
     assert_eq!(done(&cluster, "partition list --broker 3 --format tsv").out, "");
     cluster.kill(3);
     let removed = until(&cluster, "broker remove 3 --yes", |said| said.err.contains("no part of"));
     assert!(removed.err.contains("`ottla cluster quorum remove 3`"), "{}", removed.err);
     assert_eq!(removed.code, 0);
     done(&cluster, "cluster quorum remove 3 --yes");
+    assert_eq!(done(&cluster, "cluster quorum --format tsv").out.lines().count(), 2);
     done(&cluster, "cluster health");
     let again = ottla(&cluster, "broker remove 3 --yes");
     assert_eq!(again.code, 1, "it is gone: {}", again.err);

@@ -249,7 +249,7 @@ async fn a_founder_that_was_emptied_finds_those_it_is_told_of() {
 }
 
 #[tokio::test]
-async fn an_emptied_disk_has_no_vote_until_it_is_let_in_for_its_former_self() {
+async fn an_emptied_disk_gets_its_vote_only_from_a_majority() {
     let mut cluster = TestCluster::builder().brokers(3).disk().start().await.unwrap();
     let cluster_id = cluster.cluster_id().to_owned();
     let at = cluster.address_of(1).to_owned();
@@ -265,16 +265,13 @@ async fn an_emptied_disk_has_no_vote_until_it_is_let_in_for_its_former_self() {
     }
     cluster.start_node(2).await.unwrap();
     cluster.start_node(3).await.unwrap();
-    let (voters, _) = until("a leader", || Some(quorum(&at)).filter(|of| !of.0.is_empty()));
-    assert_eq!(voters, before, "nobody's vote went over by itself");
-    let fresh = observer(&at, 3);
-    assert_ne!(fresh.1, former.1);
-    assert_eq!(add(&at, &cluster_id, &fresh), DUPLICATE_VOTER, "its former self first");
-    assert_eq!(remove(&at, &former), 0);
-    assert_eq!(add(&at, &cluster_id, &fresh), 0);
-    let (voters, observers) = quorum(&at);
-    assert_eq!((nodes(&voters), nodes(&observers)), (vec![1, 2, 3], vec![]));
-    assert_eq!(voters[2], fresh);
+    let voters =
+        until("the vote to move", || Some(quorum(&at).0).filter(|all| !all.contains(&former)));
+    assert_eq!(nodes(&voters), [1, 2, 3]);
+    until("the change to commit", || {
+        (add(&at, &cluster_id, &voters[2]) == DUPLICATE_VOTER).then_some(())
+    });
+
     // It counts: with it and one other there is a majority.
     let controller = cluster.controller().await.unwrap();
     let gone = if controller == 3 { 2 } else { controller };

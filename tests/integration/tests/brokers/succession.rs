@@ -266,7 +266,7 @@ async fn a_leader_without_a_majority_goes_on_alone_when_told_to() {
         (0, words) => Some(words),
         _ => None,
     });
-    assert!(words.contains(&format!("nothing is lost: {leader} led it")), "{words}");
+    assert!(words.contains(&format!("{leader} was the last known leader")), "{words}");
     cluster.produce("t", 0, &[(b"k", b"b")]).await.unwrap();
     assert_eq!(values(&cluster).await, ["a", "b"]);
     for node in [3, 4, 5].into_iter().filter(|node| i64::from(*node) != leader) {

@@ -1,0 +1,262 @@
+//! Clusters of real processes that lose disks, their majority or their addresses.
+//!
+//! Owns: the procedures of `docs/clusters.md`, as an operator follows them.
+
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+const ALL: [usize; 3] = [0, 1, 2];
+
+/// Nodes 0 to 2, each with the log directories `a` and `b`.
+struct Cluster {
+    nodes: [Option<Child>; 3],
+    addresses: Vec<String>,
+    root: TempDir,
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.kill(&ALL);
+        self.root.disable_cleanup(std::thread::panicking());
+    }
+}
+
+impl Cluster {
+    /// Topic `t` has two partitions with three replicas, and the record `first`.
+    fn new() -> Self {
+        let mut cluster = Self {
+            nodes: [None, None, None],
+            addresses: Vec::new(),
+            root: TempDir::new().unwrap(),
+        };
+        cluster.assign_addresses();
+        cluster.start(&ALL);
+        cluster.done("topic create t:2:3");
+        cluster.produce_to_all("first");
+        cluster
+    }
+
+    fn path(&self, name: impl AsRef<str>) -> PathBuf {
+        self.root.path().join(name.as_ref())
+    }
+
+    fn assign_addresses(&mut self) {
+        let sockets = [(); 6].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        self.addresses = sockets.iter().map(|of| of.local_addr().unwrap().to_string()).collect();
+        let (clients, controllers) = self.addresses.split_at(3);
+        for id in ALL {
+            let lines = [
+                format!("node.id={id}\nlog.dirs={id}/a,{id}/b"),
+                format!("listeners=PLAINTEXT://{},CONTROLLER://{}", clients[id], controllers[id]),
+                format!("controller.quorum.bootstrap.servers={}", controllers.join(",")),
+                "controller.listener.names=CONTROLLER\nottla.http.listener=".to_owned(),
+                "offsets.topic.num.partitions=1".to_owned(),
+            ];
+            fs::write(self.path(format!("{id}.properties")), lines.join("\n")).unwrap();
+        }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        command
+            .args(line.split(' '))
+            .env_clear()
+            .current_dir(self.root.path())
+            .stdin(Stdio::piped());
+        command
+    }
+
+    fn start(&mut self, ids: &[usize]) {
+        for &id in ids {
+            let log =
+                File::options().create(true).append(true).open(self.path(format!("{id}.log")));
+            let ready = File::create(self.path(format!("{id}.ready"))).unwrap();
+            let mut serve = self.command(&format!("serve -c {id}.properties --exit-with-parent"));
+            self.nodes[id] = Some(serve.stdout(ready).stderr(log.unwrap()).spawn().unwrap());
+        }
+        for id in ids {
+            self.await_text(&format!("{id}.ready"), "bootstrap");
+        }
+    }
+
+    fn kill(&mut self, ids: &[usize]) {
+        for mut child in ids.iter().filter_map(|id| self.nodes[*id].take()) {
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
+    }
+
+    /// Whether the command succeeded, and all that it printed.
+    fn run(&self, line: &str, input: &str) -> (bool, String) {
+        let running = self.nodes.iter().position(Option::is_some).unwrap_or(0);
+        let mut command = self.command(line);
+        command.env("OTTLA_BOOTSTRAP_SERVERS", &self.addresses[running]);
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+        let output = child.wait_with_output().unwrap();
+        (
+            output.status.success(),
+            String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+        )
+    }
+
+    fn poll(&self, what: &str, look: impl Fn() -> (bool, String)) -> String {
+        let began = Instant::now();
+        loop {
+            let (is_done, text) = look();
+            if is_done {
+                return text;
+            }
+            assert!(began.elapsed() < TIMEOUT, "{what}: {text}\nlogs are in {:?}", self.root);
+            // Paces a poll of the cluster.
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
+    fn await_text(&self, file: &str, wanted: &str) {
+        self.poll(file, || {
+            let bytes = fs::read(self.path(file)).unwrap_or_default();
+            (String::from_utf8_lossy(&bytes).contains(wanted), format!("lacks {wanted}"))
+        });
+    }
+
+    fn done(&self, line: &str) -> String {
+        self.poll(line, || self.run(line, ""))
+    }
+
+    fn says(&self, line: &str, wanted: &str) {
+        self.poll(line, || {
+            let (_, text) = self.run(line, "");
+            (text.contains(wanted), text)
+        });
+    }
+
+    fn produce(&self, value: &str) {
+        let (is_done, text) = self.run("produce t -p 0", value);
+        assert!(is_done, "{text}");
+    }
+
+    /// Returns once all three replicas vote and have the record.
+    fn produce_to_all(&self, value: &str) {
+        self.done("topic set t min.insync.replicas=3");
+        self.done("cluster health");
+        self.produce(value);
+        self.done("topic set t min.insync.replicas=1");
+    }
+
+    fn records(&self) -> String {
+        self.done("consume t -e").replace('\n', " ")
+    }
+
+    fn replace_disk(&mut self, id: usize, dir: &str) {
+        self.kill(&[id]);
+        fs::remove_dir_all(self.path(format!("{id}/{dir}"))).unwrap();
+        self.start(&[id]);
+    }
+}
+
+#[test]
+fn replaced_disks_get_their_votes_back_unless_an_operator_removed_them() {
+    let mut cluster = Cluster::new();
+    let meta = |cluster: &Cluster| fs::read(cluster.path("0/b/meta.properties")).unwrap();
+    let before = meta(&cluster);
+    for (id, dir) in [(2, ""), (1, "a"), (0, "b"), (2, "")] {
+        cluster.replace_disk(id, dir);
+        cluster.produce_to_all(&id.to_string());
+    }
+    assert_ne!(meta(&cluster), before, "a new disk has a new directory id");
+    cluster.done("cluster quorum remove 2 --yes");
+    cluster.replace_disk(2, "");
+    cluster.produce_to_all("last");
+    cluster.says("cluster quorum --format tsv", "2\tobserver");
+    assert_eq!(cluster.records(), "first 2 1 0 2 last ");
+}
+
+#[test]
+fn a_survivor_recovers_the_cluster_and_the_lost_nodes_rejoin() {
+    const RECOVER: &str = "cluster recover -c 0.properties";
+    let mut cluster = Cluster::new();
+    cluster.done("group seek g --topic t --to end --yes");
+    cluster.poll("the offsets on node 0", || {
+        let log = |dir| cluster.path(format!("0/{dir}/__consumer_offsets-0/{:020}.log", 0));
+        (
+            ["a", "b"].iter().any(|dir| log(dir).metadata().is_ok_and(|of| of.len() > 0)),
+            String::new(),
+        )
+    });
+    cluster.says(RECOVER, "stop this node first");
+    cluster.kill(&[0]);
+    cluster.says(&format!("{RECOVER} --yes"), "CONTROLLERS_RUNNING");
+    cluster.produce("lost");
+    cluster.done("topic create lost:1:2");
+    cluster.kill(&[1, 2]);
+
+    let identity = fs::read(cluster.path("0/a/ottla-quorum.json")).unwrap();
+    cluster.says(
+        &format!("{RECOVER} --dry-run --format tsv"),
+        "t\t0\tcontinues from node 0\trecords from offset 1 on",
+    );
+    cluster.says(RECOVER, "CONSENT_NEEDED");
+    cluster.says(&format!("{RECOVER} --yes --lost 7"), "node 7 is not another node");
+    assert_eq!(fs::read(cluster.path("0/a/ottla-quorum.json")).unwrap(), identity);
+    cluster.done(&format!("{RECOVER} --yes"));
+    cluster.start(&[0]);
+    cluster.produce("second");
+    cluster.says("group lag g --by partition --format tsv", "g\tt\t0\t1\t2\t");
+
+    // The former majority runs again while the survivor is down, and stops when it meets the survivor.
+    cluster.kill(&[0]);
+    cluster.start(&[1, 2]);
+    cluster.produce("diverged");
+    cluster.kill(&[2]);
+    cluster.says("partition elect --unclean --yes", "ottla cluster recover");
+    cluster.start(&[0]);
+    cluster.await_text("1.log", "start this node again");
+    cluster.kill(&[1]);
+    cluster.start(&[1, 2]);
+    cluster.says("cluster health", "the metadata has only 1 voter");
+    cluster.done("cluster quorum add 1");
+    cluster.done("cluster quorum add 2");
+    cluster.produce_to_all("third");
+    cluster.replace_disk(0, "");
+    cluster.produce_to_all("fourth");
+    assert_eq!(cluster.records(), "first second third fourth ");
+    assert!(!cluster.done("topic list").contains("lost"));
+}
+
+#[test]
+fn a_cluster_starts_after_all_addresses_changed() {
+    let mut cluster = Cluster::new();
+    cluster.kill(&ALL);
+    cluster.assign_addresses();
+    cluster.start(&ALL);
+    cluster.produce_to_all("second");
+    assert_eq!(cluster.records(), "first second ");
+}
+
+#[test]
+fn a_broker_with_a_full_disk_gives_up_leadership_restarts_and_deletes() {
+    let mut cluster = Cluster::new();
+    cluster.done("topic create alone --assignment 2");
+    cluster.done("partition move t:0 --to 2,0,1 --wait");
+    cluster.done("partition elect t");
+    cluster.done(&format!("config set --broker 2 ottla.log.dir.min.free.bytes={}", 1u64 << 60));
+    cluster.says("cluster health", "is full and refuses producers");
+    cluster.produce("second");
+    cluster.done("topic create new:6:2");
+    assert!(!cluster.done("partition list --broker 2").contains("new"));
+    cluster.kill(&[2]);
+    cluster.start(&[2]);
+    assert!(!cluster.run("produce alone --timeout 1s", "refused").0);
+    cluster.done("topic delete alone --yes");
+    cluster.done("config set --broker 2 ottla.log.dir.min.free.bytes=-1");
+    cluster.produce_to_all("third");
+    assert_eq!(cluster.records(), "first second third ");
+}
