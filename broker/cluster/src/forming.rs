@@ -80,15 +80,9 @@ impl Former<'_> {
             {
                 return Err(FormingError::Refused(reason));
             }
-            let formation = match decide(me, &round) {
+            let formation = match self.check_own_data(decide(me, &round))? {
                 Verdict::Refuse(reason) => return Err(FormingError::Refused(reason)),
                 Verdict::Form(voters) => {
-                    if let Some(own) = self.file.lost_metadata_disk()? {
-                        return Err(FormingError::Refused(format!(
-                            "log.dirs holds data of cluster {own}, and no listed controller has its metadata: \
-                             mount the first log directory, or empty all of them"
-                        )));
-                    }
                     if let Some(reason) = &self.refusal {
                         return Err(FormingError::Refused(reason.clone()));
                     }
@@ -102,15 +96,6 @@ impl Former<'_> {
                     Some(Formation { cluster_id, voters, closed: self.closes, recovery: None })
                 }
                 Verdict::Join(formation) => {
-                    if let Some(own) = self.file.lost_metadata_disk()?
-                        && own != formation.cluster_id
-                    {
-                        return Err(FormingError::Refused(format!(
-                            "log.dirs holds data of cluster {own}, and the listed controllers belong to cluster {}: \
-                             list the right controllers, or empty log.dirs",
-                            formation.cluster_id
-                        )));
-                    }
                     tracing::info!(
                         cluster_id = formation.cluster_id,
                         "this node joins the cluster"
@@ -147,6 +132,23 @@ impl Former<'_> {
             let next = self.clock.now().mono.plus(ROUND_EVERY);
             self.clock.sleep_until(next).await;
         }
+    }
+
+    /// A node that kept partitions but lost its metadata may only join the cluster that they belong to.
+    fn check_own_data(&self, verdict: Verdict) -> Result<Verdict, IdentityError> {
+        let Some(own) = self.file.lost_metadata_disk()? else { return Ok(verdict) };
+        let is_foreign = match &verdict {
+            Verdict::Form(_) => true,
+            Verdict::Join(formation) => formation.cluster_id != own,
+            Verdict::Wait(_) | Verdict::Refuse(_) => false,
+        };
+        if !is_foreign {
+            return Ok(verdict);
+        }
+        Ok(Verdict::Refuse(format!(
+            "log.dirs holds data of cluster {own}, and no listed controller belongs to it: mount the first \
+             log directory, list the right controllers, or empty all log directories"
+        )))
     }
 
     /// Refuses where this node belongs to a cluster already, and those it lists to another one. One that is

@@ -325,8 +325,8 @@ pub(crate) fn wanted(
     let speaks_of_it = image.directory_of(replica.node) == Some(replica.directory);
     let formed = image.formation.map(|formation| Formed {
         number: formation.number,
-        // A formation draws its keys. A replica that goes by its directory came later, on a new disk, and must
-        // not begin the group again with an empty log.
+        // A formation draws its keys. A replica that goes by its directory came later, on a new disk, and
+        // must not begin the group again with an empty log.
         key: image.key_of(replica.node).filter(|key| speaks_of_it && *key != replica.directory),
         leader: formation.leader,
         epoch: formation.epoch,

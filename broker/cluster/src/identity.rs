@@ -108,8 +108,8 @@ impl IdentityFile {
                     identity.directories.insert(key, id.as_u128());
                 }
             } else if has_log {
-                // Directories are marked before the metadata log is created, so this one was replaced. Under its
-                // former id its replicas could vote twice.
+                // Directories are marked before the metadata log is created, so this one was replaced. Under
+                // its former id its replicas could vote twice.
                 identity.directories.insert(key, new_id().as_u128());
             } else {
                 identity.directories.entry(key).or_insert_with(|| new_id().as_u128());
@@ -143,8 +143,8 @@ impl IdentityFile {
         self.fs.exists(&path).map_err(|error| IdentityError::Io { path, error })
     }
 
-    /// The cluster id in the other directories, if the one with the metadata log was replaced. Such a node may
-    /// join that cluster and must not form one.
+    /// The cluster id in the other directories, if the one with the metadata log was replaced. Such a node
+    /// may join that cluster and must not form one.
     pub(crate) fn lost_metadata_disk(&self) -> Result<Option<String>, IdentityError> {
         let mut used = self.dirs.iter().map(|dir| {
             let meta = MetaProperties::read(&*self.fs, dir).ok()??;

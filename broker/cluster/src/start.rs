@@ -368,8 +368,8 @@ async fn metadata_group(
     Ok((group, voter))
 }
 
-/// Once for each recovery, makes the survivor's log the whole metadata group, or discards the log of any other
-/// node. Returns the group's first voters as far as this node knows them.
+/// Once for each recovery, makes the survivor's log the whole metadata group, or discards the log of any
+/// other node. Returns the group's first voters as far as this node knows them.
 async fn apply_recovery(
     parts: &GroupParts,
     recovery: &Recovery,

@@ -111,6 +111,8 @@ fn log_configs(before: &MetadataImage, after: &MetadataImage, delta: &MetadataDe
             ResourceType::Broker if name.is_empty() => {
                 info!(configs, "default broker config changed");
             }
+            // The cluster's own bookkeeping, which no operator set.
+            ResourceType::Broker if name.parse::<i32>().is_err() => {}
             ResourceType::Broker | ResourceType::BrokerLogger => {
                 info!(broker = name, configs, "broker config changed");
             }

@@ -209,14 +209,14 @@ fn a_survivor_recovers_the_cluster_and_the_lost_nodes_rejoin() {
     cluster.done(&format!("{RECOVER} --yes"));
     cluster.start(&[0]);
     cluster.produce("second");
-    cluster.says("group lag g --by partition --format tsv", "g\tt\t0\t1\t2\t");
+    cluster.says("group lag g --by partition --format tsv", "g\tt\t0\t-\t1\t");
 
     // The former majority runs again while the survivor is down, and stops when it meets the survivor.
     cluster.kill(&[0]);
     cluster.start(&[1, 2]);
     cluster.produce("diverged");
     cluster.kill(&[2]);
-    cluster.says("partition elect --unclean --yes", "ottla cluster recover");
+    cluster.says("partition elect t --unclean --yes", "ottla cluster recover");
     cluster.start(&[0]);
     cluster.await_text("1.log", "start this node again");
     cluster.kill(&[1]);
@@ -252,8 +252,12 @@ fn a_broker_with_a_full_disk_gives_up_leadership_restarts_and_deletes() {
     cluster.produce("second");
     cluster.done("topic create new:6:2");
     assert!(!cluster.done("partition list --broker 2").contains("new"));
-    cluster.kill(&[2]);
-    cluster.start(&[2]);
+    // Reads work after a restart, although a majority of the disks is full.
+    cluster.done(&format!("config set --broker 1 ottla.log.dir.min.free.bytes={}", 1u64 << 60));
+    cluster.kill(&ALL);
+    cluster.start(&ALL);
+    assert_eq!(cluster.records(), "first second ");
+    cluster.done("config unset --broker 1 ottla.log.dir.min.free.bytes");
     assert!(!cluster.run("produce alone --timeout 1s", "refused").0);
     cluster.done("topic delete alone --yes");
     cluster.done("config set --broker 2 ottla.log.dir.min.free.bytes=-1");

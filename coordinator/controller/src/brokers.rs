@@ -11,12 +11,14 @@ use ottla_protocol::model::{NodeId, Uuid};
 
 use super::decide::{Command, DecideContext, Decision};
 use super::elections::changes_for_broker;
-use super::eligibility::uncordon;
 use super::error::ControllerError;
 use super::features::{self, SUPPORTED_FEATURES, TIERS};
 use super::identity_records::{self, INCARNATION};
 use super::image::{BrokerImage, ConfigResource, MetadataImage};
 use super::record::{BrokerRecord, Endpoint, MetadataRecord, PartitionChange, ResourceType};
+
+/// KIP-1066; `ottla broker remove` sets it to `*`.
+pub(super) const CORDONED: &str = "cordoned.log.dirs";
 
 /// Starts a cluster: its id, its features, and what they need. Gives nothing where a cluster exists.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -230,7 +232,13 @@ impl Command for UnregisterBroker {
             return Decision::answer(Err(error));
         }
         let mut records = changes_for_broker(image, self.id, false);
-        records.extend(uncordon(image, self.id));
+        // A later broker with this id must not inherit the cordon.
+        records.extend(image.is_cordoned(self.id).then(|| MetadataRecord::Config {
+            resource: ResourceType::Broker,
+            name: self.id.to_string(),
+            key: CORDONED.to_owned(),
+            value: None,
+        }));
         records.push(MetadataRecord::BrokerRemoved { id: self.id });
         Decision { records, reply: Ok(()) }
     }

@@ -5,13 +5,11 @@
 
 use ottla_protocol::model::NodeId;
 
+use super::brokers::CORDONED;
 use super::decide::{Command, DecideContext, Decision};
 use super::identity_records::RESOURCE;
 use super::image::{ConfigResource, MetadataImage};
 use super::record::{MetadataRecord, ResourceType};
-
-/// KIP-1066; `ottla broker remove` sets it to `*`.
-const CORDONED: &str = "cordoned.log.dirs";
 
 fn full_key(broker: NodeId) -> String {
     format!("disk.full.{broker}")
@@ -38,11 +36,6 @@ impl MetadataImage {
         self.config(&ConfigResource::new(ResourceType::Broker, RESOURCE), &full_key(broker))
             .is_some()
     }
-}
-
-/// A later broker with the id of one that is unregistered must not inherit its cordon.
-pub(super) fn uncordon(image: &MetadataImage, broker: NodeId) -> Option<MetadataRecord> {
-    image.is_cordoned(broker).then(|| config(broker.to_string(), CORDONED.to_owned(), None))
 }
 
 /// Records whether a broker has a full disk.

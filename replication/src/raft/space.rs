@@ -36,8 +36,20 @@ impl GroupLog {
         };
         match entries.iter().map(size).sum() {
             0 => Ok(()),
-            bytes => self.admit(bytes),
+            // A new leader resends entries to find where the logs match. They take no space, and without
+            // a response it could commit nothing, so that not even reads would work.
+            bytes => self.admit(bytes).or_else(|error| {
+                let mut batches = entries.iter().filter(|entry| size(entry) > 0);
+                if batches.all(|entry| self.has_entry(entry)) { Ok(()) } else { Err(error) }
+            }),
         }
+    }
+
+    fn has_entry(&self, entry: &Entry) -> bool {
+        self.with_map(|map| {
+            map.purged().is_some_and(|purged| entry.index <= purged.index)
+                || map.point(entry.index).is_some_and(|point| point.term == entry.term.term)
+        })
     }
 
     /// Accounts for one piece of a snapshot that has `log_bytes` of batches in all.
