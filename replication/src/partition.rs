@@ -656,6 +656,7 @@ impl Partition {
     /// caller's to remove.
     pub fn mark_deleted(&self) {
         self.stop_serving(Serving::Deleted);
+        self.state.lock().log.release_files();
     }
 
     /// What an operation on the log came to: a disk's failure ends the partition's service.

@@ -245,6 +245,7 @@ fn a_cluster_starts_after_all_addresses_changed() {
 fn a_broker_with_a_full_disk_gives_up_leadership_restarts_and_deletes() {
     let mut cluster = Cluster::new();
     cluster.done("topic create alone --assignment 2");
+    assert!(cluster.run("produce alone", "accepted").0);
     cluster.done("partition move t:0 --to 2,0,1 --wait");
     cluster.done("partition elect t");
     cluster.done(&format!("config set --broker 2 ottla.log.dir.min.free.bytes={}", 1u64 << 60));
@@ -260,6 +261,13 @@ fn a_broker_with_a_full_disk_gives_up_leadership_restarts_and_deletes() {
     cluster.done("config unset --broker 1 ottla.log.dir.min.free.bytes");
     assert!(!cluster.run("produce alone --timeout 1s", "refused").0);
     cluster.done("topic delete alone --yes");
+    #[cfg(target_os = "linux")]
+    cluster.poll("deleted files that are open keep their space", || {
+        let open = fs::read_dir(format!("/proc/{}/fd", cluster.nodes[2].as_ref().unwrap().id()));
+        let paths = open.unwrap().flatten().flat_map(|fd| fs::read_link(fd.path()));
+        let paths = format!("{:?}", paths.collect::<Vec<_>>());
+        (!paths.contains("alone-0"), paths)
+    });
     cluster.done("config set --broker 2 ottla.log.dir.min.free.bytes=-1");
     cluster.produce_to_all("third");
     assert_eq!(cluster.records(), "first second third ");

@@ -62,6 +62,7 @@ impl Partition {
             }
         };
         log.on_high_watermark(state.high_watermark);
+        state.log.release_files();
         state.log = log;
         state.home = home;
         state.flush = Arc::new(LogFlush::new(Arc::downgrade(self)));

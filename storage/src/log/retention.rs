@@ -413,6 +413,12 @@ impl PartitionLog {
         Ok(())
     }
 
+    /// Closes the files of a deleted or moved log. The disk gets their space back only then, and the shared
+    /// handle cache would keep them open until it is full.
+    pub fn release_files(&mut self) {
+        self.segments.iter_mut().for_each(|segment| segment.forget_handles(&self.folder));
+    }
+
     /// Removes the files of deleted segments whose `file.delete.delay.ms` is over. Answers when
     /// the next ones are due.
     ///
