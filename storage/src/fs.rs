@@ -10,7 +10,9 @@
 //!   `sync_data` on that file, or `sync_disk` on its disk, returned `Ok`.
 //! - A file's *name* (creation, rename, removal) is durable only after `sync_dir` of its folder, or
 //!   `sync_disk`.
-//! - A removed or renamed file stays readable through handles that were open (as on POSIX).
+//! - A removed or renamed file stays readable through handles that were open (as on POSIX). Where
+//!   descriptors are scarce, reading a removed one may fail with `InvalidData` instead.
+//! - Callers may hold any number of handles: a handle is not a file descriptor.
 //! - After any sync returned an error, what that file holds past its last good sync is unknown: the
 //!   caller must not retry on the same handle: the operating system marks pages clean whose
 //!   write-back failed, so a second sync succeeds without having written them. A process that
@@ -40,6 +42,13 @@ use crate::flush::FlushCoordinator;
 pub use memory::MemoryFileSystem;
 pub use os::OsFileSystem;
 pub use sim::{SimFileSystem, SimOptions};
+
+/// Whether the process (`EMFILE`) or the machine (`ENFILE`) has no file descriptor left.
+#[must_use]
+pub fn is_out_of_descriptors(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+}
 
 /// How [`FileSystem::open`] treats a file that is there or is not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -180,8 +189,8 @@ pub trait File: Send + Sync + fmt::Debug {
         buf.truncate(filled);
         Ok(buf.into())
     }
-    /// The operating system's file, where there is one: for `sendfile` and for mapping.
-    fn os_file(&self) -> Option<&std::fs::File> {
+    /// The operating system's file, where there is one: for `sendfile`. Holding it takes a file descriptor.
+    fn os_file(&self) -> Option<Arc<std::fs::File>> {
         None
     }
 

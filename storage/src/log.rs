@@ -104,7 +104,7 @@ pub enum LogHealth {
     /// Writing or syncing failed: what lies past `flushed` is unknown. Only reopening helps.
     Offline(Arc<str>),
     /// The same, because there was no room when it came to syncing: some file systems say so only then.
-    /// [`PartitionLog::reopen`] helps once there is.
+    /// [`PartitionLog::reopen`] helps once there is. Also after a change that ran out of file descriptors.
     Full,
 }
 
@@ -426,6 +426,19 @@ impl PartitionLog {
             LogHealth::Full => Err(LogError::io("write to", &self.folder.dir)(
                 std::io::ErrorKind::StorageFull.into(),
             )),
+        }
+    }
+
+    /// A change of files stopped half way. Where it only lacked a file descriptor the disk is sound, and the
+    /// log is recovered as after a crash, by [`Self::reopen`].
+    fn abort_change(&mut self, out_of_descriptors: bool, reason: String) {
+        if !out_of_descriptors {
+            self.go_offline(reason);
+        } else if !self.health.is_unsure() {
+            tracing::warn!(dir = %self.folder.dir.display(), %reason,
+                "too many open files; the log is reopened once there are descriptors");
+            self.health = LogHealth::Full;
+            self.tail.clear();
         }
     }
 

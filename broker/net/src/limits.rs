@@ -20,6 +20,7 @@ use ottla_config::broker::ListenerLimits;
 use ottla_config::listener::ListenerRole;
 use ottla_protocol::model::MonoTime;
 use ottla_security::quota::rate::{SampledRate, Windows};
+use ottla_storage::fs::os::DescriptorBudget;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -51,7 +52,10 @@ impl ConnectionLimits {
         let clients = all.filter(|listener| listener.role == ListenerRole::Broker).count();
         Self {
             broker: ListenerLimits {
-                connections_max: connections.connections_max,
+                // Clients must not take the descriptors that logs and links between brokers need.
+                connections_max: connections
+                    .connections_max
+                    .min(DescriptorBudget::here().connections),
                 connection_rate_max: connections.connection_rate_max,
             },
             listeners: connections.listeners.clone(),
@@ -89,7 +93,7 @@ fn resolved(overrides: &BTreeMap<String, u32>) -> BTreeMap<IpAddr, usize> {
 /// Why a connection is not admitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NotAdmitted {
-    #[error("max.connections={0} is reached; the next connections wait")]
+    #[error("max.connections={0} is reached; the next connections wait (`ulimit -n` also caps it)")]
     Full(u32),
     #[error("max.connections.per.ip={allowed} is reached for {ip}")]
     Address { ip: IpAddr, allowed: usize },

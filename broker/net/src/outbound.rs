@@ -161,7 +161,7 @@ impl Outbound {
         };
         let chunk = len.min(CHUNK_MAX);
         // The last byte alone may be cached because the log has looked at the batch behind it.
-        let is_here = |at: usize| is_cached(os_file, position + at as u64);
+        let is_here = |at: usize| is_cached(&os_file, position + at as u64);
         if !(is_here(chunk - 1) && (chunk <= ONE_LOOK_MAX || is_here(chunk / 2))) {
             self.ahead.get_or_insert_default().found_cold(file, &(position..position + len as u64));
             self.load(file, position, chunk);
@@ -172,7 +172,7 @@ impl Outbound {
             let bytes = file.read_bytes_at(position, chunk)?;
             return self.replace_head(bytes).map(|()| Sent::Some);
         };
-        let send = || send_file(socket, os_file, position, chunk);
+        let send = || send_file(socket, &os_file, position, chunk);
         match socket.try_io(Interest::WRITABLE, send) {
             // The file is shorter than the log said.
             Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),

@@ -227,7 +227,7 @@ impl File for Watched {
         self.file.read_bytes_at(position, len)
     }
 
-    fn os_file(&self) -> Option<&std::fs::File> {
+    fn os_file(&self) -> Option<Arc<std::fs::File>> {
         self.file.os_file()
     }
 }

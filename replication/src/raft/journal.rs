@@ -22,8 +22,8 @@ use std::sync::Arc;
 
 use ottla_protocol::model::Offset;
 use ottla_storage::flush::{FlushJob, FlushTarget, FlushTicket};
-use ottla_storage::fs::{File, FileSystem, OpenMode};
 use ottla_storage::log_dir::{SpaceGuard, is_disk_fault};
+use ottla_storage::fs::{File, FileSystem, OpenMode, is_out_of_descriptors};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -265,6 +265,9 @@ impl Journal {
             _ => Err(error),
         });
         if let Err(error) = written {
+            if is_out_of_descriptors(&error) {
+                return Err(error);
+            }
             // A part of it may stand there: the next write begins at the same place.
             if let Err(error) = inner.file.set_len(inner.len) {
                 inner.fail(&self.home, &error);
@@ -355,13 +358,19 @@ impl Journal {
         }
         let (fresh, path) = (self.dir.join(FRESH_NAME), self.dir.join(FILE_NAME));
         let file = self.write_fresh(&fresh, &bytes).map_err(RewriteError::Before)?;
-        let renamed = self.fs.rename(&fresh, &path).and_then(|()| self.fs.sync_dir(&self.dir));
-        renamed.map_err(RewriteError::Midway)?;
+        self.fs.rename(&fresh, &path).map_err(RewriteError::Midway)?;
         inner.file = file;
         inner.len = bytes.len() as u64;
         inner.synced = inner.len;
         inner.rewrite_beyond = rewrite_beyond(inner.len);
-        Ok(())
+        self.fs.sync_dir(&self.dir).map_err(|error| {
+            if !is_out_of_descriptors(&error) {
+                return RewriteError::Midway(error);
+            }
+            // Both files hold all that is durable, and nothing more is until a rewrite succeeds.
+            inner.unsure = true;
+            RewriteError::Before(error)
+        })
     }
 
     fn write_fresh(&self, path: &Path, bytes: &[u8]) -> io::Result<Arc<dyn File>> {
@@ -540,6 +549,7 @@ impl Inner {
         frame::push(&mut bytes, self.len, self.synced, &[]);
         match self.file.write_all_at(&[IoSlice::new(&bytes)], self.len) {
             Ok(()) => self.len += bytes.len() as u64,
+            Err(error) if is_out_of_descriptors(&error) => {}
             Err(error) => {
                 tracing::warn!(%error, "the journal does not vouch for its last record");
                 if let Err(error) = self.file.set_len(self.len) {

@@ -3,14 +3,12 @@
 //! Owns: which system call stands behind each method of the seam. Never: caches file contents,
 //! retries a sync, interprets a path.
 //!
-//! Invariants: one handle per disk stays open from the first `sync_disk` on. The kernel reports a
-//! failed write-back to `syncfs` through handles that were open when it happened; a handle opened
-//! only for the call could miss an error that another one was told of. It is told once per handle, and
-//! whoever shares the handle has to hear of it: from then on files are synced one by one.
-//!
 //! The two locks of a log directory are on two files: NFS makes one kind of both, and so does macOS, and on
 //! one file each would be in the other's way.
 
+mod budget;
+mod descriptors;
+mod disk;
 #[cfg(target_os = "linux")]
 mod whole_disk;
 
@@ -25,6 +23,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
 
+pub use self::budget::DescriptorBudget;
+use self::descriptors::{Handle, Pool};
+use self::disk::Disk;
 use super::{DirEntry, DiskId, DiskSpace, EntryKind, File, FileSystem, LockGuard, OpenMode};
 
 /// The most parts that the kernel takes in one vectored write (`UIO_MAXIOV`).
@@ -35,72 +36,43 @@ const PARTS_MAX: usize = 1024;
 const PAGE_BYTES_MAX: u64 = 64 << 10;
 
 /// The files of the machine. Cheap to make; make one per process and share it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct OsFileSystem {
     /// What `syncfs` is called on, by the path that callers name.
     disks: Mutex<BTreeMap<PathBuf, Arc<Disk>>>,
+    /// The same by device number.
+    devices: Mutex<BTreeMap<u64, Arc<Disk>>>,
+    pool: Arc<Pool>,
 }
 
-/// A disk that several may sync: the flush thread, and a start that has many logs.
-#[derive(Debug)]
-#[cfg_attr(
-    not(target_os = "linux"),
-    expect(dead_code, reason = "only Linux syncs a disk as a whole")
-)]
-struct Disk {
-    handle: fs::File,
-    #[cfg(target_os = "linux")]
-    whole: whole_disk::WholeDisk,
-    /// A sync failed, maybe for a file of another program. Every file knows whether it was its own.
-    failed: Mutex<bool>,
-}
-
-impl Disk {
-    fn open(path: &Path) -> io::Result<Self> {
-        let handle = fs::File::open(path)?;
-        #[cfg(target_os = "linux")]
-        let whole = {
-            // Their types have 32 bits everywhere, and a sign on some machines.
-            let file_system = rustix::fs::fstatfs(&handle)?.f_type as u32;
-            let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-            let whole = whole_disk::whole_disk(file_system, &release);
-            if let whole_disk::WholeDisk::Unsound(reason) = whole {
-                tracing::info!(path = %path.display(), %reason, "files here are synced one by one");
-            }
-            whole
-        };
-        Ok(Self {
-            handle,
-            #[cfg(target_os = "linux")]
-            whole,
-            failed: Mutex::new(false),
-        })
-    }
-
-    #[cfg(target_os = "linux")]
-    fn sync(&self, sync: impl FnOnce(&fs::File) -> io::Result<()>) -> io::Result<()> {
-        // One at a time: the error goes to the first that asks, and concerns the others.
-        let mut failed = self.failed.lock();
-        if *failed {
-            return Err(io::ErrorKind::Unsupported.into());
-        }
-        sync(&self.handle).inspect_err(|_| *failed = true)
+impl Default for OsFileSystem {
+    fn default() -> Self {
+        Self::new()
     }
 }
 
 impl OsFileSystem {
+    /// Keeps open files within their share of the process's limit.
     #[must_use]
     pub fn new() -> Self {
-        Self::default()
+        Self::with_descriptors(DescriptorBudget::here().files as usize)
+    }
+
+    /// Uses `capacity` file descriptors for any number of open files; more only while all are in a call.
+    #[must_use]
+    pub fn with_descriptors(capacity: usize) -> Self {
+        Self { disks: Mutex::default(), devices: Mutex::default(), pool: Pool::new(capacity) }
     }
 
     fn disk(&self, path: &Path) -> io::Result<Arc<Disk>> {
-        let mut disks = self.disks.lock();
-        if let Some(disk) = disks.get(path) {
+        if let Some(disk) = self.disks.lock().get(path) {
             return Ok(Arc::clone(disk));
         }
-        let disk = Arc::new(Disk::open(path)?);
-        disks.insert(path.to_owned(), Arc::clone(&disk));
+        let handle = self.pool.retrying(|| fs::File::open(path))?;
+        let device = handle.metadata()?.dev();
+        let disk = Arc::new(Disk::new(handle, path)?);
+        let disk = Arc::clone(self.devices.lock().entry(device).or_insert(disk));
+        self.disks.lock().insert(path.to_owned(), Arc::clone(&disk));
         Ok(disk)
     }
 }
@@ -126,7 +98,10 @@ impl FileSystem for OsFileSystem {
                 options.write(true).create_new(true);
             }
         }
-        Ok(Arc::new(OsFile { file: options.open(path)? }))
+        let file = self.pool.retrying(|| options.open(path))?;
+        let disk_of = |device| self.devices.lock().get(&device).cloned();
+        let handle = self.pool.adopt(file, path, mode != OpenMode::Read, disk_of)?;
+        Ok(Arc::new(OsFile { handle }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -134,20 +109,20 @@ impl FileSystem for OsFileSystem {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        self.pool.replace(Some(from), to, || fs::rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        self.pool.replace(None, path, || fs::remove_file(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir_all(path)
+        self.pool.replace(None, path, || self.pool.retrying(|| fs::remove_dir_all(path)))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
-        for entry in fs::read_dir(path)? {
+        for entry in self.pool.retrying(|| fs::read_dir(path))? {
             let entry = entry?;
             let metadata = match fs::metadata(entry.path()) {
                 Ok(metadata) => metadata,
@@ -172,31 +147,15 @@ impl FileSystem for OsFileSystem {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        match fs::File::open(path)?.sync_all() {
+        match self.pool.retrying(|| fs::File::open(path))?.sync_all() {
             // This file system syncs no folders: it keeps names by itself, or nobody can.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
             result => result,
         }
     }
 
-    #[cfg(target_os = "linux")]
     fn sync_disk(&self, path: &Path) -> io::Result<()> {
-        use whole_disk::WholeDisk;
-        let disk = self.disk(path)?;
-        match disk.whole {
-            WholeDisk::Unsound(_) => Err(io::ErrorKind::Unsupported.into()),
-            WholeDisk::Sound => disk.sync(|handle| Ok(rustix::fs::syncfs(handle)?)),
-            WholeDisk::SoundWithFolder => disk.sync(|handle| {
-                rustix::fs::syncfs(handle)?;
-                handle.sync_data()
-            }),
-        }
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    fn sync_disk(&self, path: &Path) -> io::Result<()> {
-        self.disk(path)?;
-        Err(io::ErrorKind::Unsupported.into())
+        self.disk(path)?.sync()
     }
 
     fn disk_id(&self, path: &Path) -> io::Result<DiskId> {
@@ -247,58 +206,72 @@ impl LockGuard for OsLock {}
 
 #[derive(Debug)]
 struct OsFile {
-    file: fs::File,
+    handle: Arc<Handle>,
 }
 
 impl File for OsFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        FileExt::read_at(&self.file, buf, position)
+        FileExt::read_at(&*self.handle.descriptor()?, buf, position)
     }
 
     fn write_all_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        match parts {
+        self.handle.change(|file| match parts {
             [] => Ok(()),
-            [one] => FileExt::write_all_at(&self.file, one, position),
-            _ => write_vectored(&self.file, parts, position),
-        }
+            [one] => FileExt::write_all_at(file, one, position),
+            _ => write_vectored(file, parts, position),
+        })
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len())
+        Ok(self.handle.descriptor()?.metadata()?.len())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
+        // ext4 starts writing a file that was truncated to 0 as soon as it is closed, even if it was empty.
+        if len == 0 && self.handle.writable && self.is_empty()? {
+            return Ok(());
+        }
+        self.handle.change(|file| file.set_len(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data()
+        self.handle.sync()
     }
 
     #[cfg(target_os = "linux")]
     fn forget_cached(&self, position: u64) -> io::Result<()> {
         // Pages that are covered in part only would stay.
         let from = position & !(PAGE_BYTES_MAX - 1);
-        Ok(rustix::fs::fadvise(&self.file, from, None, rustix::fs::Advice::DontNeed)?)
+        let forget = |file: &fs::File| {
+            Ok(rustix::fs::fadvise(file, from, None, rustix::fs::Advice::DontNeed)?)
+        };
+        // What stays cached was written by an earlier process, and this handle is to sync it.
+        if self.handle.writable {
+            self.handle.change(forget)
+        } else {
+            forget(&*self.handle.descriptor()?)
+        }
     }
 
     #[cfg(target_os = "linux")]
     fn reserve(&self, len: u64) -> io::Result<()> {
         use rustix::io::Errno;
-        match rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, len) {
+        let file = self.handle.descriptor()?;
+        match rustix::fs::fallocate(&*file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, len) {
             Err(full @ (Errno::NOSPC | Errno::DQUOT)) => Err(full.into()),
             _ => Ok(()),
         }
     }
 
     fn read_bytes_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
-        let left = self.len()?.saturating_sub(position);
+        let file = self.handle.descriptor()?;
+        let left = file.metadata()?.len().saturating_sub(position);
         let len = len.min(usize::try_from(left).unwrap_or(usize::MAX));
         // Read into memory that was never zeroed: half the cost of a large read from the cache.
         let mut buf = Vec::with_capacity(len);
         while buf.len() < len {
             let at = position + buf.len() as u64;
-            match rustix::io::pread(&self.file, rustix::buffer::spare_capacity(&mut buf), at) {
+            match rustix::io::pread(&*file, rustix::buffer::spare_capacity(&mut buf), at) {
                 Ok(0) => break,
                 Ok(_) | Err(rustix::io::Errno::INTR) => {}
                 Err(error) => return Err(error.into()),
@@ -309,8 +282,8 @@ impl File for OsFile {
         Ok(buf.into())
     }
 
-    fn os_file(&self) -> Option<&fs::File> {
-        Some(&self.file)
+    fn os_file(&self) -> Option<Arc<fs::File>> {
+        self.handle.descriptor().ok()
     }
 }
 
@@ -337,15 +310,6 @@ fn write_vectored(file: &fs::File, parts: &[IoSlice<'_>], mut position: u64) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_error_that_the_kernel_tells_once_is_told_to_all_who_sync() {
-        let disk = Disk::open(Path::new("/")).unwrap();
-        disk.sync(|_| Ok(())).unwrap();
-        assert!(disk.sync(|_| Err(rustix::io::Errno::IO.into())).is_err());
-        let second = disk.sync(|_| Ok(())).unwrap_err();
-        assert_eq!(second.kind(), io::ErrorKind::Unsupported, "each file is to be asked");
-    }
 
     /// On NFS a process cannot have both kinds of locks on one file.
     #[test]

@@ -109,6 +109,7 @@ struct State {
     faults: FaultPlan,
     trace: Trace,
     calls: u64,
+    bytes_read: u64,
     clock: Duration,
     /// Grows with every crash; handles of an older one are dead.
     life: u64,
@@ -134,6 +135,7 @@ impl SimFileSystem {
             faults: FaultPlan::default(),
             trace: Trace::new(options.trace_lines),
             calls: 0,
+            bytes_read: 0,
             clock: Duration::ZERO,
             life: 0,
             boots: 0,
@@ -155,6 +157,12 @@ impl SimFileSystem {
         state.life += 1;
         state.locks.clear();
         Self { state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// How many bytes all reads have returned so far.
+    #[must_use]
+    pub fn bytes_read(&self) -> u64 {
+        self.state.lock().bytes_read
     }
 
     /// The machine loses power and starts again. Open handles and locks are gone; a power-off that
@@ -568,6 +576,7 @@ impl File for SimFile {
                 let bit = state.random.below(len as u64 * 8);
                 buf[(bit / 8) as usize] ^= 1 << (bit % 8);
             }
+            state.bytes_read += len as u64;
             Ok(len)
         })
     }

@@ -15,6 +15,7 @@ use ottla_protocol::records::{
 
 use super::{LogHealth, PartitionLog};
 use crate::error::{AppendError, LogError};
+use crate::fs::is_out_of_descriptors;
 use crate::index::AbortedTxn;
 use crate::producer_state::{
     AppendOrigin, EndMarker, RecentBatch, Staged, StagedBatch, TxnOutcome, Verdict,
@@ -324,6 +325,10 @@ impl PartitionLog {
         let Err(error) = self.active_mut().append(&folder, headers, parts, interval) else {
             return Ok(());
         };
+        if is_out_of_descriptors(&error) {
+            // The file did not open, so there is nothing to undo.
+            return Err(LogError::io("open", &self.active().log_path(&folder))(error).into());
+        }
         // What was written of the batches must not stay: the next append begins here.
         if let Err(undo) = self.active().undo(&folder) {
             self.go_offline(format!("a failed write could not be undone: {error}; {undo}"));

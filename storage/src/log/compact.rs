@@ -24,6 +24,7 @@ use crate::cleaner::range::{CleanableRange, CompactionSettings, RangeInput, Segm
 use crate::cleaner::{CleanError, CleanPlan, CleanedGroup, LastRecord, SourceSegment};
 use crate::error::LogError;
 use crate::file_name::{FileKind, FileStage, SegmentFileName};
+use crate::fs::is_out_of_descriptors;
 use crate::seal::Thinned;
 use crate::segment::{FileLengths, Segment};
 
@@ -177,13 +178,19 @@ impl PartitionLog {
                 return Err(CleanError::Io { base, source });
             }
             Err(Unprepared::Unwritten(source) | Unprepared::Unsynced(source)) => {
-                self.go_offline(format!("swapping in a cleaned segment failed: {source}"));
+                self.abort_change(
+                    is_out_of_descriptors(&source),
+                    format!("swapping in a cleaned segment failed: {source}"),
+                );
                 return Err(CleanError::Io { base, source });
             }
         }
         if let Err(source) = self.exchange_files(&group, first, now) {
             // Opening finishes what the folder says; in memory it cannot be told half done.
-            self.go_offline(format!("swapping in a cleaned segment failed: {source}"));
+            self.abort_change(
+                is_out_of_descriptors(&source),
+                format!("swapping in a cleaned segment failed: {source}"),
+            );
             return Err(CleanError::Io { base, source });
         }
         let lengths = lengths_of(&group);

@@ -20,7 +20,7 @@ use super::{LogHealth, LogResources, PartitionLog};
 use crate::error::LogError;
 use crate::file_name::LEADER_EPOCH_CHECKPOINT;
 use crate::flush::FlushJob;
-use crate::fs::File;
+use crate::fs::{File, is_out_of_descriptors};
 use crate::leader_epoch::LeaderEpochCache;
 
 /// What the epoch checkpoint's file holds, compared with memory.
@@ -133,7 +133,9 @@ impl PartitionLog {
         }
         match self.write_epochs() {
             // The recovery point stays where they begin: they are found in the batches again.
-            Err(LogError::Io { source, .. }) if is_full(&source) => {
+            Err(LogError::Io { source, .. })
+                if is_full(&source) || is_out_of_descriptors(&source) =>
+            {
                 tracing::debug!(dir = %self.folder.dir.display(), "no room for the epochs");
             }
             written => written?,
@@ -209,7 +211,7 @@ impl PartitionLog {
             self.health = LogHealth::Full;
             self.tail.clear();
         } else {
-            self.go_offline(format!("a sync failed: {error}"));
+            self.abort_change(is_out_of_descriptors(error), format!("a sync failed: {error}"));
         }
     }
 

@@ -282,6 +282,9 @@ impl PartitionLog {
                 let Some(frame) = next? else { break };
                 stopped = see(&frame.header).is_break();
             }
+            if stopped {
+                break;
+            }
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ use super::append::is_full;
 use super::{LogHealth, PartitionLog};
 use crate::error::{LogError, ReadError};
 use crate::file_name::{FileKind, SegmentFileName};
+use crate::fs::is_out_of_descriptors;
 use crate::producer_state::ProducerState;
 use crate::producer_state::snapshot::Expiry;
 use crate::segment::Segment;
@@ -107,8 +108,12 @@ impl PartitionLog {
         let changed = self.segments[index..].iter().map(Segment::base);
         let bases: Vec<Offset> = changed.chain(self.stranded.iter().map(Segment::base)).collect();
         self.announce_cut(&bases, end)?;
-        self.cut_files_behind(index, position, end)
-            .inspect_err(|error| self.go_offline(format!("a truncation failed: {error}")))
+        self.cut_files_behind(index, position, end).inspect_err(|error| {
+            self.abort_change(
+                error.is_out_of_descriptors(),
+                format!("a truncation failed: {error}"),
+            )
+        })
     }
 
     /// Notes durably that the segments from `bases` on are about to be cut at `at`. Nothing of them has been
@@ -124,7 +129,10 @@ impl PartitionLog {
         };
         self.truncations += 1;
         noted.map_err(|error| {
-            self.go_offline(format!("a truncation could not be noted: {error}"));
+            self.abort_change(
+                is_out_of_descriptors(&error),
+                format!("a truncation could not be noted: {error}"),
+            );
             LogError::io("note a truncation in", &self.folder.dir)(error)
         })
     }
@@ -176,7 +184,10 @@ impl PartitionLog {
                 // Without its segments the log cannot go on in this process.
                 gone.sort_by_key(Segment::base);
                 self.segments = gone;
-                self.go_offline(format!("its files could not be replaced: {error}"));
+                self.abort_change(
+                    error.is_out_of_descriptors(),
+                    format!("its files could not be replaced: {error}"),
+                );
                 return Err(error);
             }
         }
@@ -226,7 +237,10 @@ impl PartitionLog {
         match (error, &self.health) {
             (LogError::Damaged(damage), _) => self.health = LogHealth::Damaged(damage.clone()),
             (_, LogHealth::Damaged(_)) => {}
-            _ => self.go_offline(format!("its producers could not be read again: {error}")),
+            _ => self.abort_change(
+                error.is_out_of_descriptors(),
+                format!("its producers could not be read again: {error}"),
+            ),
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::boot;
 use super::space::SpaceGuard;
-use crate::fs::FileSystem;
+use crate::fs::{FileSystem, is_out_of_descriptors};
 
 /// The health of one log directory, shared by everything that works in it. A look at it is one
 /// load.
@@ -87,9 +87,6 @@ impl DirHealth {
 /// shortage. Apache Kafka takes a directory offline for each of these.
 #[must_use]
 pub fn is_disk_fault(error: &io::Error) -> bool {
-    /// EMFILE and ENFILE.
-    const TOO_MANY_FILES: [rustix::io::Errno; 2] =
-        [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE];
     let own = matches!(
         error.kind(),
         ErrorKind::StorageFull
@@ -101,8 +98,7 @@ pub fn is_disk_fault(error: &io::Error) -> bool {
             | ErrorKind::WouldBlock
             | ErrorKind::OutOfMemory
     );
-    let errno = rustix::io::Errno::from_io_error(error);
-    !own && !errno.is_some_and(|errno| TOO_MANY_FILES.contains(&errno))
+    !own && !is_out_of_descriptors(error)
 }
 
 #[cfg(test)]

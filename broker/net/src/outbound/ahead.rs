@@ -109,7 +109,7 @@ fn fill_cache(wanted: Vec<Wanted>) {
     for (file, Range { start: mut position, end }) in wanted {
         let Some(file) = file.os_file() else { continue };
         while let Ok(left @ 1..) = usize::try_from(end - position)
-            && let Ok(1..) = rustix::fs::sendfile(&nowhere, file, Some(&mut position), left)
+            && let Ok(1..) = rustix::fs::sendfile(&nowhere, &*file, Some(&mut position), left)
         {
         }
     }

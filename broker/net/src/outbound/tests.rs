@@ -51,8 +51,8 @@ impl File for Scripted {
         Ok(())
     }
 
-    fn os_file(&self) -> Option<&std::fs::File> {
-        self.sent.as_ref()
+    fn os_file(&self) -> Option<Arc<std::fs::File>> {
+        self.sent.as_ref().map(|file| Arc::new(file.try_clone().unwrap()))
     }
 }
 

@@ -85,6 +85,8 @@ pub enum DiskError {
     ReadOnly,
     /// EACCES: the file is another user's.
     Denied,
+    /// EMFILE: the process has no file descriptor left.
+    TooManyFiles,
 }
 
 impl DiskError {
@@ -95,6 +97,7 @@ impl DiskError {
             Self::NoSpace => rustix::io::Errno::NOSPC,
             Self::ReadOnly => rustix::io::Errno::ROFS,
             Self::Denied => rustix::io::Errno::ACCESS,
+            Self::TooManyFiles => rustix::io::Errno::MFILE,
         };
         errno.into()
     }

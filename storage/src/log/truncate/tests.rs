@@ -157,3 +157,33 @@ fn a_log_whose_producers_cannot_be_read_after_a_cut_takes_no_more() {
     let stale = log.append_as_follower(&batch(RECORDS - 1), now());
     assert!(stale.is_err(), "its producers are as of a longer log: {stale:?}");
 }
+
+#[test]
+fn running_out_of_descriptors_at_any_call_is_no_disk_fault() {
+    let work = |log: &mut PartitionLog| -> Result<(), crate::AppendError> {
+        log.truncate_to(Offset(5), now())?;
+        for base in 5..RECORDS {
+            log.append_as_follower(&batch(base), now())?;
+        }
+        Ok(log.flush_now()?)
+    };
+    let mut failures = 0;
+    // A handle that lost its descriptor meets the error in any call.
+    for op in [Op::Open, Op::Write, Op::SyncDir] {
+        for call in 0..30 {
+            let fs = disk(call);
+            let mut log = filled(&fs);
+            let before = all(&log);
+            fs.fail_always(OpMatcher::op(op).after(call), DiskError::TooManyFiles);
+            failures += u32::from(work(&mut log).is_err());
+            assert!(!matches!(log.health(), LogHealth::Offline(_)), "{op:?} {call}: {log:?}");
+            fs.clear_faults();
+            if *log.health() == LogHealth::Full {
+                log = log.reopen(now()).unwrap();
+            }
+            work(&mut log).unwrap();
+            assert_eq!(all(&log), before, "{op:?} {call}");
+        }
+    }
+    assert!(failures > 30);
+}

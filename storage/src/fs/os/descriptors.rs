@@ -1,0 +1,340 @@
+//! A bounded pool of file descriptors behind any number of file handles.
+//!
+//! Owns: which handles have a descriptor, closing idle ones, and reopening them on demand, also after a
+//! rename. Never: reads or writes.
+//!
+//! Unflushed logs, flush jobs and Fetch responses all hold handles, each for any number of partitions. The
+//! bound is here so that none of them has to count.
+//!
+//! Invariants:
+//! - Closing a descriptor hides no failed write-back. Either the disk's `syncfs` reports it, or the file is
+//!   synced before it is closed; the handle's next sync returns the error.
+//! - A handle never reaches another file than the one that it was opened on.
+//! - No system call runs under the pool's lock, so a disk that hangs blocks only its own files.
+
+use std::collections::BTreeMap;
+use std::fs::{self, OpenOptions};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use super::disk::Disk;
+use crate::fs::is_out_of_descriptors;
+
+/// How many descriptors one call gives up, where other threads take each one first.
+const RETRIES_MAX: usize = 16;
+/// How many handles an eviction passes over in search of one that needs no sync.
+const SEARCH_MAX: usize = 64;
+
+/// The descriptors of one [`OsFileSystem`](super::OsFileSystem).
+#[derive(Debug)]
+pub(super) struct Pool {
+    capacity: usize,
+    next_number: AtomicU64,
+    /// Descriptors of removed files, which cannot be reopened.
+    pinned: AtomicUsize,
+    tables: Mutex<Tables>,
+}
+
+#[derive(Debug, Default)]
+struct Tables {
+    /// Handles whose descriptor may be closed, the next candidate first.
+    queue: BTreeMap<u64, Weak<Handle>>,
+    /// Handles by the bytes of their path, and their id.
+    by_path: BTreeMap<(Vec<u8>, u64), Weak<Handle>>,
+}
+
+/// An open file, with or without a descriptor.
+pub(super) struct Handle {
+    pool: Arc<Pool>,
+    id: u64,
+    pub(super) writable: bool,
+    device: u64,
+    inode: u64,
+    disk: Option<Arc<Disk>>,
+    /// The sync of the disk that covers the last write; 0 once the file itself was synced.
+    written: AtomicU64,
+    /// Its key in the queue; changed under the pool's lock.
+    position: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    descriptor: Option<Arc<fs::File>>,
+    /// `None` once the file is removed.
+    path: Option<PathBuf>,
+    /// Used since an eviction last passed over it.
+    used: bool,
+    pinned: bool,
+    /// Only this sync of the disk can report on the writes through earlier descriptors.
+    closed_unsynced: Option<u64>,
+    /// From the sync before a descriptor was closed.
+    sync_error: Option<io::Error>,
+}
+
+impl std::fmt::Debug for Handle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Handle").field("inode", &self.inode).finish_non_exhaustive()
+    }
+}
+
+fn key(path: &Path, id: u64) -> (Vec<u8>, u64) {
+    (path.as_os_str().as_bytes().to_vec(), id)
+}
+
+impl Pool {
+    pub(super) fn new(capacity: usize) -> Arc<Self> {
+        Arc::new(Self {
+            capacity,
+            next_number: AtomicU64::new(1),
+            pinned: AtomicUsize::new(0),
+            tables: Mutex::default(),
+        })
+    }
+
+    /// Takes over a file that was just opened. `disk_of` finds the disk of a device number.
+    pub(super) fn adopt(
+        self: &Arc<Self>,
+        file: fs::File,
+        path: &Path,
+        writable: bool,
+        disk_of: impl FnOnce(u64) -> Option<Arc<Disk>>,
+    ) -> io::Result<Arc<Handle>> {
+        let metadata = file.metadata()?;
+        let descriptor = Some(Arc::new(file));
+        let handle = Arc::new(Handle {
+            pool: Arc::clone(self),
+            id: self.next_number.fetch_add(1, Ordering::Relaxed),
+            writable,
+            device: metadata.dev(),
+            inode: metadata.ino(),
+            disk: disk_of(metadata.dev()),
+            written: AtomicU64::new(0),
+            position: AtomicU64::new(0),
+            state: Mutex::new(State {
+                descriptor,
+                path: Some(path.to_owned()),
+                ..State::default()
+            }),
+        });
+        self.tables.lock().by_path.insert(key(path, handle.id), Arc::downgrade(&handle));
+        self.make_room(handle.device);
+        self.enqueue(&handle);
+        Ok(handle)
+    }
+
+    /// Runs a call that needs a descriptor. Where the process has none left, the pool gives up one of its own.
+    pub(super) fn retrying<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        for _ in 0..RETRIES_MAX {
+            match call() {
+                Err(error) if is_out_of_descriptors(&error) && self.evict(None) => {}
+                result => return result,
+            }
+        }
+        call()
+    }
+
+    fn enqueue(&self, handle: &Arc<Handle>) {
+        let mut tables = self.tables.lock();
+        let position = self.next_number.fetch_add(1, Ordering::Relaxed);
+        tables.queue.remove(&handle.position.swap(position, Ordering::Relaxed));
+        tables.queue.insert(position, Arc::downgrade(handle));
+    }
+
+    fn queued(&self) -> usize {
+        self.tables.lock().queue.len()
+    }
+
+    fn make_room(&self, device: u64) {
+        let is_full = || self.queued() + self.pinned.load(Ordering::Relaxed) >= self.capacity;
+        while is_full() && self.evict(Some(device)) {}
+    }
+
+    /// Closes one idle descriptor, by the clock algorithm; false where all are in use. A file of another
+    /// disk than `device` is synced only as a last resort, because that disk may hang.
+    fn evict(&self, device: Option<u64>) -> bool {
+        let queued = self.queued();
+        for passed in 0..3 * queued {
+            let Some((_, next)) = self.tables.lock().queue.pop_first() else { break };
+            let Some(handle) = next.upgrade() else { return true };
+            let is_last_round = passed >= 2 * queued;
+            let may_sync = is_last_round || (passed >= SEARCH_MAX && device == Some(handle.device));
+            if handle.try_close(may_sync) {
+                return true;
+            }
+            self.enqueue(&handle);
+        }
+        false
+    }
+
+    /// The handles of the file at `path`, or of all files below it.
+    fn handles_at(&self, path: &Path) -> Vec<Arc<Handle>> {
+        let followed_by = |byte: u8| ([path.as_os_str().as_bytes(), &[byte]].concat(), 0);
+        let ranges = [key(path, 0)..key(path, u64::MAX), followed_by(b'/')..followed_by(b'/' + 1)];
+        let tables = self.tables.lock();
+        let found = ranges.into_iter().flat_map(|range| tables.by_path.range(range));
+        found.filter_map(|(_, handle)| handle.upgrade()).collect()
+    }
+
+    /// Runs `call`, which renames `from` to `to`, or removes `to` where there is no `from`.
+    pub(super) fn replace(
+        &self,
+        from: Option<&Path>,
+        to: &Path,
+        call: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut handles = self.handles_at(to);
+        handles.extend(from.into_iter().flat_map(|from| self.handles_at(from)));
+        handles.sort_unstable_by_key(|handle| handle.id);
+        handles.dedup_by_key(|handle| handle.id);
+        // Locked in the order of ids, so that none is reopened between the call and its new path.
+        let mut states: Vec<_> = handles.iter().map(|it| (it, it.state.lock())).collect();
+        for (handle, state) in &mut states {
+            if state.path.as_deref() == Some(to) {
+                handle.pin(state);
+            }
+        }
+        call()?;
+        for (handle, state) in &mut states {
+            let Some(old) = state.path.take() else { continue };
+            let mut tables = self.tables.lock();
+            tables.by_path.remove(&key(&old, handle.id));
+            state.path = match from.and_then(|from| old.strip_prefix(from).ok()) {
+                Some(rest) if rest.as_os_str().is_empty() => Some(to.to_owned()),
+                Some(rest) => Some(to.join(rest)),
+                None => (!old.starts_with(to)).then_some(old),
+            };
+            if let Some(new) = &state.path {
+                tables.by_path.insert(key(new, handle.id), Arc::downgrade(handle));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Handle {
+    /// The descriptor, which stays open while the caller holds it.
+    pub(super) fn descriptor(self: &Arc<Self>) -> io::Result<Arc<fs::File>> {
+        let mut state = self.state.lock();
+        state.used = true;
+        match &state.descriptor {
+            Some(descriptor) => Ok(Arc::clone(descriptor)),
+            None => self.reopen(&mut state),
+        }
+    }
+
+    #[cold]
+    fn reopen(self: &Arc<Self>, state: &mut State) -> io::Result<Arc<fs::File>> {
+        // Not `NotFound`, which would count as a failed disk.
+        let removed = || io::Error::new(io::ErrorKind::InvalidData, "the file has been removed");
+        let path = state.path.as_ref().ok_or_else(removed)?;
+        self.pool.make_room(self.device);
+        let open = || OpenOptions::new().read(true).write(self.writable).open(path);
+        let file = match self.pool.retrying(open) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(removed()),
+            opened => opened?,
+        };
+        if file.metadata()?.ino() != self.inode {
+            return Err(removed());
+        }
+        self.pool.enqueue(self);
+        Ok(Arc::clone(state.descriptor.insert(Arc::new(file))))
+    }
+
+    /// Runs a call after which the file has to be synced.
+    pub(super) fn change(
+        self: &Arc<Self>,
+        call: impl FnOnce(&fs::File) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let descriptor = self.descriptor()?;
+        let result = call(&descriptor);
+        let covered_by = self.disk.as_ref().map_or(1, |disk| disk.next_sync());
+        self.written.fetch_max(covered_by, Ordering::SeqCst);
+        result
+    }
+
+    pub(super) fn sync(self: &Arc<Self>) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let descriptor = match &state.descriptor {
+            Some(descriptor) => Arc::clone(descriptor),
+            // Nothing of a removed file has to be durable.
+            None if state.path.is_none() => return Ok(()),
+            None => self.reopen(&mut state)?,
+        };
+        state.sync_error.take().map_or(Ok(()), Err)?;
+        let closed_unsynced = state.closed_unsynced;
+        drop(state);
+        if let (Some(disk), Some(number)) = (&self.disk, closed_unsynced) {
+            disk.sync_through(number)?;
+        }
+        self.written.store(0, Ordering::SeqCst);
+        descriptor.sync_data()
+    }
+
+    /// The sync of the disk that the last write still waits for.
+    fn unsynced(&self) -> Option<u64> {
+        let written = self.written.load(Ordering::SeqCst);
+        let covered = self.disk.as_ref().is_some_and(|disk| disk.has_synced(written));
+        (written > 0 && !covered).then_some(written)
+    }
+
+    /// Whether the handle can leave the queue.
+    fn try_close(&self, may_sync: bool) -> bool {
+        let Some(mut state) = self.state.try_lock() else { return false };
+        let state = &mut *state;
+        let Some(descriptor) = state.descriptor.as_mut().filter(|_| !state.pinned) else {
+            return true;
+        };
+        let Some(file) = Arc::get_mut(descriptor) else { return false };
+        if std::mem::take(&mut state.used) {
+            return false;
+        }
+        if let Some(number) = self.unsynced().filter(|_| state.path.is_some()) {
+            if self.disk.as_ref().is_some_and(|disk| disk.reports_errors()) {
+                state.closed_unsynced = Some(number);
+            } else if !may_sync {
+                return false;
+            } else if let Err(error) = file.sync_data() {
+                state.sync_error = Some(error);
+            }
+            self.written.store(0, Ordering::SeqCst);
+        }
+        state.descriptor = None;
+        true
+    }
+
+    /// Keeps a file that is about to be removed readable, within a quarter of the pool. A handle that waits
+    /// for a flush is held for that flush, not by a reader.
+    fn pin(self: &Arc<Self>, state: &mut State) {
+        let has_room = self.pool.pinned.load(Ordering::Relaxed) < self.pool.capacity / 4;
+        if state.pinned || !has_room || self.unsynced().is_some() {
+            return;
+        }
+        if state.descriptor.is_some() || self.reopen(state).is_ok() {
+            state.pinned = true;
+            self.pool.pinned.fetch_add(1, Ordering::Relaxed);
+            self.pool.tables.lock().queue.remove(&self.position.load(Ordering::Relaxed));
+        }
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        let state = self.state.get_mut();
+        self.pool.pinned.fetch_sub(usize::from(state.pinned), Ordering::Relaxed);
+        let mut tables = self.pool.tables.lock();
+        tables.queue.remove(self.position.get_mut());
+        if let Some(path) = &state.path {
+            tables.by_path.remove(&key(path, self.id));
+        }
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests;

@@ -1,0 +1,115 @@
+//! One mounted file system, synced as a whole with `syncfs`.
+//!
+//! Owns: the descriptor that `syncfs` is called on, and which writes its calls have covered. Never: the rule
+//! for when `syncfs` can be trusted (`whole_disk`).
+//!
+//! The descriptor stays open, because the kernel reports a failed write-back only through descriptors that
+//! were open when it happened. It reports it once, so after a failure files are synced one by one.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+#[cfg(target_os = "linux")]
+use super::whole_disk::{WholeDisk, whole_disk};
+
+type SyncCall = fn(&fs::File) -> io::Result<()>;
+
+/// A file system that several threads may sync.
+#[derive(Debug)]
+pub(super) struct Disk {
+    handle: fs::File,
+    /// `None` where a sync of the whole file system proves nothing.
+    call: Option<SyncCall>,
+    /// One sync at a time: the first caller gets the error, and it concerns the others too.
+    syncing: Mutex<()>,
+    /// A sync failed, maybe for a file of another program.
+    failed: OnceLock<io::ErrorKind>,
+    /// Syncs are numbered from 1.
+    next_sync: AtomicU64,
+    last_good_sync: AtomicU64,
+}
+
+impl Disk {
+    pub(super) fn new(handle: fs::File, path: &Path) -> io::Result<Self> {
+        let call = sync_call(&handle, path)?;
+        Ok(Self::with_call(handle, call))
+    }
+
+    pub(super) fn with_call(handle: fs::File, call: Option<SyncCall>) -> Self {
+        Self {
+            handle,
+            call,
+            syncing: Mutex::new(()),
+            failed: OnceLock::new(),
+            next_sync: AtomicU64::new(1),
+            last_good_sync: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn sync(&self) -> io::Result<()> {
+        let _syncing = self.syncing.lock();
+        let call = self.call.filter(|_| self.reports_errors()).ok_or(io::ErrorKind::Unsupported)?;
+        let number = self.next_sync.fetch_add(1, Ordering::SeqCst);
+        if let Err(error) = call(&self.handle) {
+            self.failed.get_or_init(|| error.kind());
+            return Err(error);
+        }
+        self.last_good_sync.store(number, Ordering::SeqCst);
+        Ok(())
+    }
+
+    /// Whether the next sync would report a failed write-back of any file, open or closed.
+    pub(super) fn reports_errors(&self) -> bool {
+        self.call.is_some() && self.failed.get().is_none()
+    }
+
+    /// The number of the first sync that covers a write which has just returned.
+    pub(super) fn next_sync(&self) -> u64 {
+        self.next_sync.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn has_synced(&self, number: u64) -> bool {
+        self.last_good_sync.load(Ordering::SeqCst) >= number
+    }
+
+    /// Succeeds once sync `number` has.
+    pub(super) fn sync_through(&self, number: u64) -> io::Result<()> {
+        if self.has_synced(number) {
+            return Ok(());
+        }
+        self.sync().map_err(|error| match self.failed.get() {
+            Some(kind) if error.kind() == io::ErrorKind::Unsupported => {
+                io::Error::new(*kind, "a write-back failed on this disk while the file was closed")
+            }
+            _ => error,
+        })
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn sync_call(handle: &fs::File, path: &Path) -> io::Result<Option<SyncCall>> {
+    // File system types have 32 bits everywhere, and a sign on some machines.
+    let file_system = rustix::fs::fstatfs(handle)?.f_type as u32;
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    Ok(match whole_disk(file_system, &release) {
+        WholeDisk::Sound => Some(|handle| Ok(rustix::fs::syncfs(handle)?)),
+        WholeDisk::SoundWithFolder => Some(|handle| {
+            rustix::fs::syncfs(handle)?;
+            handle.sync_data()
+        }),
+        WholeDisk::Unsound(reason) => {
+            tracing::info!(path = %path.display(), %reason, "files here are synced one by one");
+            None
+        }
+    })
+}
+
+#[cfg(not(target_os = "linux"))]
+fn sync_call(_: &fs::File, _: &Path) -> io::Result<Option<SyncCall>> {
+    Ok(None)
+}
