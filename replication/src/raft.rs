@@ -29,7 +29,7 @@ pub mod succession;
 #[cfg(test)]
 mod tests;
 
-pub use entry::{Batch, Entry, Payload, Proposal, Turn};
+pub use entry::{Batch, Entry, Payload, Probe, Proposal, Turn};
 #[cfg(test)]
 pub(crate) use group::SNAPSHOT_STEP_MAX;
 pub use group::{FollowerProgress, Group, GroupError, GroupParts, GroupSettings};

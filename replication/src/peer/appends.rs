@@ -23,6 +23,7 @@
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::Poll;
 
 use futures_util::{Stream, StreamExt};
@@ -38,7 +39,7 @@ use super::groups::SnapshotSource;
 use super::network::{AppendResult, ReplicaClient, RpcError, rpc_error};
 use super::raft_codec::{self as codec, APPEND_ENTRIES_MAX, AppendPart};
 use crate::raft::defects::Defect;
-use crate::raft::{Batch, Entry, LogId, Payload, TypeConfig};
+use crate::raft::{Batch, Entry, LogId, Payload, Probe, TypeConfig};
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
@@ -76,7 +77,7 @@ pub(super) fn payload_bytes(entry: &Entry) -> usize {
         Payload::Batch(Batch::Stored { bytes, .. }) => *bytes as usize,
         Payload::Batch(Batch::Received(bytes)) => bytes.len(),
         Payload::Batch(Batch::Remote(mark)) => mark.note.len(),
-        Payload::Batch(Batch::Proposed(_) | Batch::LogStart(_))
+        Payload::Batch(Batch::Proposed(_) | Batch::LogStart(_) | Batch::Probe(_))
         | Payload::Blank
         | Payload::Membership(_) => 0,
     }
@@ -132,6 +133,8 @@ pub(super) struct Appends<'s, S, I> {
     /// A commit that the follower has not heard of, or entries that it is not needed for.
     held: Option<Held>,
     spare: Spare,
+    /// What the stream's last request stands for.
+    probe: Option<Arc<Probe>>,
     /// What sending came to; told after the answers to what was sent before.
     failed: Option<RpcError>,
 }
@@ -157,6 +160,7 @@ where
             covered: None,
             held: None,
             spare: Spare::new(client.gather_for()),
+            probe: None,
             failed: None,
         }
     }
@@ -171,7 +175,10 @@ where
             match if is_over { Event::Due } else { self.event().await } {
                 Event::Answered(answered) => return self.take(answered),
                 Event::Came(None) => self.input = None,
-                Event::Came(Some(request)) => {
+                Event::Came(Some(mut request)) => {
+                    if let Some(probe) = Probe::take(&mut request.entries) {
+                        (self.probe, self.input) = (Some(probe), None);
+                    }
                     if self.held.as_ref().is_some_and(|held| !goes_on(&held.request, &request)) {
                         Box::pin(self.release()).await;
                     }
@@ -341,6 +348,8 @@ where
         };
         if !matches!(result, Ok(Ok(_))) {
             self.end();
+        } else if let Some(probe) = &self.probe {
+            probe.confirm();
         }
         Some(result)
     }

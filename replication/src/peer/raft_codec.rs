@@ -194,7 +194,7 @@ where
             run.payload.push(bytes.clone());
             Ok(())
         }
-        Payload::Batch(Batch::Proposed(_)) => {
+        Payload::Batch(Batch::Proposed(_) | Batch::Probe(_)) => {
             Err(CodecError::Unsendable("it has no offsets yet").into())
         }
     }

@@ -8,6 +8,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use openraft::entry::{RaftEntry, RaftPayload};
@@ -52,6 +53,37 @@ pub enum Batch {
     LogStart(Offset),
     /// Nor is this: the partition's second tier has another mark. It takes no offset.
     Remote(Arc<RemoteMark>),
+    /// Stands for an entry that was not read. It is never sent or stored.
+    Probe(Arc<Probe>),
+}
+
+/// Asks a follower whether it has the entry before this one, with an append that carries no entries.
+///
+/// A new leader finds each follower's position by binary search over the whole log, and openraft reads and
+/// sends entries at every step. With a probe in their place, the search reads nothing from the disk.
+#[derive(Debug, Default)]
+pub struct Probe {
+    confirmed: AtomicBool,
+}
+
+impl Probe {
+    /// Takes the probe out of a request's entries. The caller sends the request as the last of its stream,
+    /// and reports no more than `prev_log_id` as matched.
+    pub fn take(entries: &mut Vec<Entry>) -> Option<Arc<Self>> {
+        let Payload::Batch(Batch::Probe(probe)) = &entries.first()?.payload else { return None };
+        let probe = Arc::clone(probe);
+        entries.clear();
+        Some(probe)
+    }
+
+    /// The follower accepted the request: if Raft asks for the same entries again, it needs them.
+    pub fn confirm(&self) {
+        self.confirmed.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.confirmed.load(Ordering::Acquire)
+    }
 }
 
 /// One batch that a producer gave to the leader.
@@ -98,6 +130,7 @@ impl fmt::Display for Batch {
             Self::Received(bytes) => write!(f, "received {} bytes", bytes.len()),
             Self::LogStart(offset) => write!(f, "log start {offset}"),
             Self::Remote(mark) => write!(f, "remote mark {}", mark.generation),
+            Self::Probe(_) => f.write_str("probe"),
         }
     }
 }

@@ -6,6 +6,7 @@
 //! where the one before it ended, but for gaps that compaction left; an entry without records ends
 //! where it begins; terms never go down.
 
+mod cold;
 mod slots;
 
 use std::collections::BTreeMap;
@@ -48,6 +49,8 @@ pub struct EntryMap {
     purged: Option<Point>,
     /// Index of the first entry where nothing was purged: 0, but in openraft's own tests.
     start: u64,
+    /// What is kept of the [`cold`] entries, ascending. The slots follow the last one.
+    landmarks: Vec<Point>,
     slots: Slots,
     recordless: BTreeMap<u64, RecordlessKind>,
 }
@@ -56,7 +59,7 @@ impl EntryMap {
     /// openraft's test suite begins logs at other indexes.
     #[cfg(test)]
     pub(super) fn start_at(&mut self, index: u64) {
-        if self.purged.is_none() && self.slots.len() == 0 {
+        if self.last().is_none() {
             self.start = index;
         }
     }
@@ -77,22 +80,31 @@ impl EntryMap {
         self.purged.map_or(self.start, |point| point.index + 1)
     }
 
+    /// The last cold entry, or the purge point.
+    fn before_slots(&self) -> Option<Point> {
+        self.landmarks.last().copied().or(self.purged)
+    }
+
+    fn first_slot(&self) -> u64 {
+        self.before_slots().map_or(self.start, |point| point.index + 1)
+    }
+
     /// Index of the entry that comes next.
     #[must_use]
     pub fn next(&self) -> u64 {
-        self.first() + self.slots.len() as u64
+        self.first_slot() + self.slots.len() as u64
     }
 
     /// Where the next batch begins.
     #[must_use]
     pub fn end(&self) -> Offset {
-        let purged = || self.purged.map_or(Offset::ZERO, |point| point.end);
-        self.slots.back().map_or_else(purged, |slot| slot.end)
+        let before = || self.before_slots().map_or(Offset::ZERO, |point| point.end);
+        self.slots.back().map_or_else(before, |slot| slot.end)
     }
 
     fn last_term(&self) -> u64 {
-        let purged = || self.purged.map_or(0, |point| point.term);
-        self.slots.back().map_or_else(purged, |slot| slot.term.into())
+        let before = || self.before_slots().map_or(0, |point| point.term);
+        self.slots.back().map_or_else(before, |slot| slot.term.into())
     }
 
     /// The last entry, or the purge point.
@@ -100,35 +112,58 @@ impl EntryMap {
     pub fn last(&self) -> Option<Point> {
         let slot = self.slots.back();
         let last = slot.map(|slot| point(self.next() - 1, &slot));
-        last.or(self.purged)
+        last.or_else(|| self.before_slots())
     }
 
-    /// The entry with this index; the purge point counts.
+    /// The entry with this index; the purge point counts. Of cold entries only landmarks are known.
     #[must_use]
     pub fn point(&self, index: u64) -> Option<Point> {
         if let Some(slot) = self.slot(index) {
             return Some(point(index, &slot));
         }
-        self.purged.filter(|purged| purged.index == index)
+        self.last_landmark(|point| point.index <= index).filter(|point| point.index == index)
     }
 
     #[must_use]
     pub fn slot(&self, index: u64) -> Option<Slot> {
-        let at = usize::try_from(index.checked_sub(self.first())?).ok()?;
+        let at = usize::try_from(index.checked_sub(self.first_slot())?).ok()?;
         self.slots.get(at)
     }
 
     #[must_use]
     pub fn log_id(&self, index: u64) -> Option<LogId> {
+        if self.is_cold(index) {
+            let landmark = self.last_landmark(|point| point.index <= index)?;
+            return Some(Point { index, ..landmark }.log_id());
+        }
         self.point(index).map(|point| point.log_id())
     }
 
-    /// The newest entry all of whose records lie below `offset`.
+    /// The last entry of each term among the entries `first..=last`.
+    #[must_use]
+    pub fn last_of_terms(&self, mut first: u64, last: u64) -> Vec<LogId> {
+        let mut found = Vec::new();
+        while let Some(mut low) = self.log_id(first).filter(|_| first <= last) {
+            let mut high = last;
+            while low.index < high {
+                let middle = (low.index + high).div_ceil(2);
+                match self.log_id(middle).filter(|id| id.leader_id == low.leader_id) {
+                    Some(same_term) => low = same_term,
+                    None => high = middle - 1,
+                }
+            }
+            found.push(low);
+            first = low.index + 1;
+        }
+        found
+    }
+
+    /// The newest entry all of whose records lie below `offset`; `None` where that is cold or purged.
     #[must_use]
     pub fn ending_by(&self, offset: Offset) -> Option<Point> {
         let count = self.slots.ending_by(offset);
-        let index = (self.first() + count as u64).checked_sub(1)?;
-        self.point(index)
+        let index = (self.first_slot() + count as u64).checked_sub(1)?;
+        self.point(index).filter(|point| point.end <= offset)
     }
 
     #[must_use]
@@ -141,20 +176,24 @@ impl EntryMap {
         self.recordless.range(..=index).rev().map(|(index, kind)| (*index, kind))
     }
 
-    /// What Raft is told of an entry.
+    /// What Raft is told of an entry; `None` for a cold batch.
     #[must_use]
     pub fn entry(&self, index: u64) -> Option<Entry> {
-        let slot = self.slot(index)?;
+        let slot = self.slot(index);
         let payload = match self.recordless.get(&index) {
             Some(RecordlessKind::Blank) => Payload::Blank,
             Some(RecordlessKind::Membership(members)) => Payload::Membership(members.clone()),
             Some(RecordlessKind::LogStart(offset)) => Payload::Batch(Batch::LogStart(*offset)),
             Some(RecordlessKind::Remote(mark)) => Payload::Batch(Batch::Remote(Arc::clone(mark))),
             None => {
+                let slot = slot?;
                 Payload::Batch(Batch::Stored { base: slot.base, end: slot.end, bytes: slot.bytes })
             }
         };
-        let term = super::Committed::new(slot.term.into());
+        let term = match slot {
+            Some(slot) => super::Committed::new(slot.term.into()),
+            None => self.log_id(index)?.leader_id,
+        };
         Some(Entry { term, index, payload })
     }
 
@@ -179,9 +218,9 @@ impl EntryMap {
         self.slots.push_back(Slot { term, bytes, base, end });
     }
 
-    /// Takes off the entries from `first` on.
+    /// Takes off the entries from `first` on, which is not cold.
     pub fn truncate(&mut self, first: u64) {
-        let keep = first.saturating_sub(self.first());
+        let keep = first.saturating_sub(self.first_slot());
         let keep = usize::try_from(keep).unwrap_or(usize::MAX).min(self.slots.len());
         self.slots.truncate(keep);
         self.recordless.split_off(&first);
@@ -189,9 +228,10 @@ impl EntryMap {
 
     /// Takes off the entries up to and including `point`.
     pub fn purge(&mut self, point: Point) {
-        let gone = (point.index + 1).saturating_sub(self.first());
+        let gone = (point.index + 1).saturating_sub(self.first_slot());
         let gone = usize::try_from(gone).unwrap_or(usize::MAX).min(self.slots.len());
         self.slots.drop_first(gone);
+        self.landmarks.retain(|landmark| landmark.index > point.index);
         self.recordless = self.recordless.split_off(&(point.index + 1));
         self.purged = Some(point);
     }

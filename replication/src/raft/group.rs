@@ -429,10 +429,7 @@ impl Group {
         let end = self.log.partition.log_end();
         let mut progress = self.progress.lock();
         let looked = progress.looked.map(|(at, end)| (at.max(still), end));
-        let matched = |index: u64| {
-            let known = self.log.with_map(|map| map.point(index).map(|point| point.end));
-            known.unwrap_or(Offset::ZERO)
-        };
+        let matched = |index: u64| self.log.end_at_least(index).unwrap_or(Offset::ZERO);
         let mut followers = Vec::new();
         for (replica, log_id) in replication {
             if *replica == self.replica() {
@@ -559,15 +556,17 @@ impl Group {
     /// Lets go of the entries whose records all lie below `offset`, as far as they are applied: a
     /// follower that lacks them is told where the log goes on instead.
     pub fn settle(self: &Arc<Self>, offset: Offset) {
-        let applied = self.log.applied.lock().last;
-        let point = self.log.with_map(|map| map.ending_by(offset));
-        let Some(point) = point.filter(|point| applied.is_some_and(|a| point.index <= a.index))
-        else {
-            return;
-        };
-        *self.log.snapshot_target.lock() = Some(point);
         let group = Arc::clone(self);
         self.runtime.spawn(async move {
+            let point = group.log.find_ending_by(offset).await.unwrap_or_else(|error| {
+                tracing::warn!(group = %group.id(), %offset, %error, "entries are not purged");
+                None
+            });
+            let applied = group.log.applied.lock().last;
+            if point.zip(applied).is_none_or(|(point, applied)| point.index > applied.index) {
+                return;
+            }
+            *group.log.snapshot_target.lock() = point;
             if let Err(error) = group.raft.trigger().snapshot().await {
                 tracing::debug!(group = %group.id(), %error, "no snapshot");
             }

@@ -7,6 +7,7 @@
 //! the log, so that walking the log's batches and the journal's entries finds every index again after
 //! a crash at any byte; Raft hears of flushes in the order of entries.
 
+mod cold_reads;
 mod received;
 mod recovery;
 
@@ -49,8 +50,9 @@ pub type Clock = Arc<dyn Fn() -> Now + Send + Sync>;
 
 /// How often it is noted how far the log is durable.
 const SYNCED_EVERY: Duration = Duration::from_secs(1);
-/// Bytes of records between two anchors.
+/// Bytes of records, or else entries, after which an anchor is written.
 const ANCHOR_BYTES: u64 = 1 << 20;
+const ANCHOR_ENTRIES: u64 = if cfg!(test) { 8 } else { 256 };
 
 /// Something that Raft waits for: it is durable once both are.
 struct PendingIo {
@@ -82,6 +84,8 @@ pub(super) struct Applied {
     pub(super) membership: StoredMembership,
     /// Bytes applied since the last anchor.
     bytes: u64,
+    /// The index of the last anchor.
+    anchored: u64,
 }
 
 /// The log of one replica of a group.
@@ -182,6 +186,7 @@ impl GroupLog {
         let here = leader == Some(me);
         let told = Leadership { epoch: epoch_of(term), leader, here };
         let flushed = partition.inspect(|log, _| log.flushed()).unwrap_or(Offset::ZERO);
+        let anchored = applied.map_or(0, |point| point.index);
         let noted = (MonoTime::default(), records.synced);
         let log = Arc::new(Self {
             id,
@@ -192,7 +197,7 @@ impl GroupLog {
             map: Mutex::new(map),
             flushes: Mutex::new(Flushes { flushed, noted, ..Flushes::default() }),
             role: Mutex::new(Role { vote: records.vote, leads: here.then_some(term), told }),
-            applied: Mutex::new(Applied { last: applied, membership, bytes: 0 }),
+            applied: Mutex::new(Applied { last: applied, membership, bytes: 0, anchored }),
             listeners: Mutex::default(),
             telling: Mutex::default(),
             snapshot_target: Mutex::new(None),
@@ -399,7 +404,7 @@ impl GroupLog {
                 Payload::Membership(members) => {
                     place = self.append_recordless(term, RecordlessKind::Membership(members))?;
                 }
-                Payload::Batch(Batch::Stored { .. }) => {
+                Payload::Batch(Batch::Stored { .. } | Batch::Probe(_)) => {
                     return Err(io::Error::other("an entry of another log cannot be appended"));
                 }
             }
@@ -577,6 +582,9 @@ impl GroupLog {
             let map = self.map.lock();
             match map.slot(first) {
                 Some(slot) => slot.base,
+                None if map.is_cold(first) => {
+                    return Err(io::Error::other("a committed entry cannot be cut"));
+                }
                 None => return Ok(()),
             }
         };
@@ -607,8 +615,7 @@ impl GroupLog {
         if purged.is_some_and(|purged| purged.index >= upto.index) {
             return Ok(());
         }
-        let known = self.map.lock().point(upto.index);
-        let point = match known {
+        let point = match self.find_point(upto.index).await? {
             Some(point) => point,
             // They come with a snapshot, whose installation notes it: until then nothing is known of
             // offsets, and a crash leaves the log as it was.
@@ -665,15 +672,17 @@ impl GroupLog {
     /// Notes how far was applied, so that a start need not begin from the purge point.
     pub(super) fn note_progress(&self, applied: &mut Applied, bytes: u64) {
         applied.bytes += bytes;
-        if applied.bytes >= ANCHOR_BYTES {
+        let index = applied.last.map_or(0, |last| last.index);
+        if applied.bytes >= ANCHOR_BYTES || index >= applied.anchored + ANCHOR_ENTRIES {
             self.anchor(applied);
+            self.map.lock().evict(index);
         }
     }
 
     /// Writes the applied point down; it becomes durable whenever the journal is flushed next.
     pub(super) fn anchor(&self, applied: &mut Applied) {
         let Some(point) = applied.last else { return };
-        applied.bytes = 0;
+        (applied.bytes, applied.anchored) = (0, point.index);
         if let Err(error) = self.journal.write_lazily(&[Record::Anchor(self.id, point)]) {
             tracing::warn!(group = %self.id, %error, "the applied point is not noted");
         }

@@ -86,10 +86,10 @@ impl GroupLog {
         vote: Vote,
         meta: &SnapshotMeta,
     ) -> Result<Option<SnapshotResponse<TypeConfig>>, impl std::fmt::Display + use<>> {
-        let Some(last) = meta.last_log_id.filter(|last| {
-            let known = self.with_map(|map| map.point(last.index));
-            known.is_some_and(|known| known.term == last.leader_id.term)
-        }) else {
+        let Some(last) = meta
+            .last_log_id
+            .filter(|last| self.with_map(|map| map.log_id(last.index)) == Some(*last))
+        else {
             return Ok(None);
         };
         let committed = AppendEntriesRequest {

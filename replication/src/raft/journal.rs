@@ -9,6 +9,7 @@
 //! all come back or none. A file with a hole in what was
 //! durable is never opened: a replica that forgot its vote could vote twice.
 
+mod anchors;
 mod frame;
 mod record;
 mod state;
@@ -27,6 +28,7 @@ use ottla_storage::fs::{File, FileSystem, OpenMode, is_out_of_descriptors};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+pub(super) use anchors::ANCHOR_GAP;
 pub use record::{Departure, Identity, Point, Record, Recordless, RecordlessKind};
 pub use state::GroupRecords;
 
@@ -185,6 +187,26 @@ impl Journal {
     #[must_use]
     pub fn group(&self, group: GroupId) -> Option<GroupRecords> {
         self.inner.lock().state.group(group).cloned()
+    }
+
+    /// The newest anchor of a group for which `is_before` holds.
+    pub(super) fn last_anchor(
+        &self,
+        group: GroupId,
+        is_before: impl Fn(&Point) -> bool,
+    ) -> Option<Point> {
+        let inner = self.inner.lock();
+        let anchors = inner.state.group(group)?.anchors.iter();
+        anchors.map(|(&index, &(term, end))| Point { index, term, end }).rfind(is_before)
+    }
+
+    /// Drops superseded records from the file, so that the next start does not read them. Blocks.
+    pub fn compact(self: &Arc<Self>) {
+        self.inner.lock().rewrite_beyond = REWRITE_BYTES / 64;
+        // A flush does the rewrite, and there is none without a write.
+        if self.write_lazily(&[]).is_ok() {
+            self.home.flusher.flush_all([Arc::<Self>::clone(self) as Arc<dyn FlushTarget>]);
+        }
     }
 
     /// Every group that something is known of.

@@ -1,33 +1,77 @@
 //! openraft's view of a replica's log.
 //!
-//! Owns: the translation of openraft's storage traits to [`GroupLog`]. Never: keeps anything itself.
+//! Owns: the translation of openraft's storage traits to [`GroupLog`]. Never: keeps entries.
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 
 use openraft::RaftLogReader;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 
+use super::entry_map::EntryMap;
 use super::group_log::GroupLog;
-use super::{Entry, LogId, TypeConfig, Vote};
+use super::journal::Point;
+use super::{Batch, Entry, LogId, Payload, Probe, TypeConfig, Vote};
 
-/// The log of one replica, as openraft uses it. Clones are the same.
+/// Within so many entries of the log's end openraft's search for a follower's position sends all of them.
+const SEARCH_END: u64 = 16;
+
+/// The log of one replica, as openraft uses it. The stream to each follower reads through a clone of its own.
 #[derive(Clone)]
 pub(super) struct LogStore {
     log: Arc<GroupLog>,
     /// Bytes of batches in one answer to replication, but for a first batch that is larger.
     read_bytes_max: u64,
+    /// The index after the entries that replication read last.
+    next: u64,
+    /// The cold entry that was read last: a follower that catches up needs no search for the next.
+    cursor: Option<Point>,
+    /// The last probe, with the index that it stood for.
+    probe: Option<(u64, Arc<Probe>)>,
 }
 
 impl LogStore {
     pub(super) const fn new(log: Arc<GroupLog>, read_bytes_max: u64) -> Self {
-        Self { log, read_bytes_max }
+        Self { log, read_bytes_max, next: 0, cursor: None, probe: None }
     }
-}
 
-impl LogStore {
+    /// A probe in place of the entries from `start` on, unless the follower is known to need them, or they
+    /// are in memory (`read`) and end the search.
+    fn probe(&mut self, start: u64, read: Option<&[Entry]>) -> Option<Entry> {
+        let needed =
+            self.probe.take().is_some_and(|(at, probe)| at == start && probe.is_confirmed());
+        let (id, next) = self.log.with_map(|map| (map.log_id(start), map.next()));
+        let ends_search =
+            read.is_some_and(|read| start + SEARCH_END.max(read.len() as u64) >= next);
+        let id = id.filter(|_| start > 0 && !needed && !ends_search)?;
+        let (_, probe) = self.probe.insert((start, Arc::default()));
+        let payload = Payload::Batch(Batch::Probe(Arc::clone(probe)));
+        Some(Entry { term: id.leader_id, index: start, payload })
+    }
+
+    /// The first entries of a range that begins with a cold one; none where that was purged meanwhile.
+    async fn read_cold(&mut self, range: Range<u64>) -> io::Result<Vec<Entry>> {
+        let start = self.log.with_map(|map| range.start.max(map.first()));
+        if start >= range.end {
+            return Ok(Vec::new());
+        }
+        if let Some(recordless) = self.log.with_map(|map| map.entry(start)) {
+            return Ok(vec![recordless]);
+        }
+        let failed = |error| self.log.fatal(error);
+        let before = match self.cursor.filter(|cursor| cursor.index + 1 == start) {
+            None => self.log.find_point(start.saturating_sub(1)).await.map_err(failed)?,
+            cursor => cursor,
+        };
+        let Some(before) = before else { return Ok(Vec::new()) };
+        let read =
+            self.log.read_cold(before, range.end - start, self.read_bytes_max).map_err(failed)?;
+        self.cursor = read.last().map(|(point, _)| *point);
+        Ok(read.into_iter().map(|(_, entry)| entry).collect())
+    }
+
     /// An error ends the instance.
     fn told(&self, result: io::Result<()>) -> io::Result<()> {
         if let Err(error) = &result {
@@ -52,10 +96,23 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        Ok(self.log.with_map(|map| {
-            let (start, end) = (start.max(map.first()), end.min(map.next()));
-            (start..end).filter_map(|index| map.entry(index)).collect()
-        }))
+        let mut entries = Vec::new();
+        loop {
+            let from = entries.last().map_or(start, |last: &Entry| last.index + 1);
+            match self.log.with_map(|map| in_memory(map, from..end, u64::MAX)) {
+                Some(all) if entries.is_empty() => return Ok(all),
+                Some(rest) => return Ok([entries, rest].concat()),
+                None => entries.extend(Box::pin(self.read_cold(from..end)).await?),
+            }
+        }
+    }
+
+    /// The last entry of each term. openraft's own search would read cold entries from the disk.
+    async fn get_key_log_ids(
+        &mut self,
+        range: RangeInclusive<LogId>,
+    ) -> Result<Vec<LogId>, io::Error> {
+        Ok(self.log.with_map(|map| map.last_of_terms(range.start().index, range.end().index)))
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -68,21 +125,40 @@ impl RaftLogReader<TypeConfig> for LogStore {
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
         self.log.check_sound()?;
-        Ok(self.log.with_map(|map| {
-            let (start, end) = (start.max(map.first()), end.min(map.next()));
-            let mut left = self.read_bytes_max;
-            let mut entries = Vec::new();
-            for index in start..end {
-                let bytes = map.slot(index).map_or(0, |slot| slot.bytes.into());
-                if bytes > left && !entries.is_empty() {
-                    break;
-                }
-                left = left.saturating_sub(bytes);
-                entries.extend(map.entry(index));
-            }
-            entries
-        }))
+        let read = self.log.with_map(|map| in_memory(map, start..end, self.read_bytes_max));
+        if start != self.next
+            && let Some(probe) = self.probe(start, read.as_deref())
+        {
+            return Ok(vec![probe]);
+        }
+        let entries = match read {
+            Some(entries) => entries,
+            None => Box::pin(self.read_cold(start..end)).await?,
+        };
+        self.next = start + entries.len() as u64;
+        Ok(entries)
     }
+}
+
+/// The entries of `range`, of `bytes_max` in all unless the first is larger; `None` where the first is a
+/// cold one.
+fn in_memory(map: &EntryMap, range: Range<u64>, bytes_max: u64) -> Option<Vec<Entry>> {
+    let (start, end) = (range.start.max(map.first()), range.end.min(map.next()));
+    if start < end && map.is_cold(start) {
+        return None;
+    }
+    let mut left = bytes_max;
+    let mut entries = Vec::new();
+    for entry in (start..end).filter_map(|index| map.entry(index)) {
+        if let Payload::Batch(Batch::Stored { bytes, .. }) = entry.payload {
+            if u64::from(bytes) > left && !entries.is_empty() {
+                break;
+            }
+            left = left.saturating_sub(bytes.into());
+        }
+        entries.push(entry);
+    }
+    Some(entries)
 }
 
 /// What waits is boxed: openraft's core holds the largest of these futures for as long as it lives.

@@ -136,9 +136,6 @@ pub fn passage(journal: &Journal, id: GroupId, directory: Uuid, passage: Uuid) -
     let mut known = journal.group(id).unwrap_or_default();
     known.moved = false;
     known.identity = None;
-    // Where to count from: the last of them does.
-    let last = known.anchors.last_key_value().map(|(index, at)| (*index, *at));
-    known.anchors = last.into_iter().collect();
     let mut records = known.records(id);
     records.push(Record::Identity(id, Identity { key, formation, passage }));
     all_sealed(&records)

@@ -18,4 +18,5 @@ mod remote_marks;
 mod restored;
 mod scenarios;
 mod shipping;
+mod startup;
 mod suite;

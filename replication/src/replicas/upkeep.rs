@@ -233,6 +233,9 @@ impl Replicas {
                     unclean.insert(directory.id());
                 }
             }
+            if let Some(journal) = directory.journal_if_open() {
+                journal.compact();
+            }
         }
         self.checkpoint_recovery_points();
         self.checkpoint_log_starts();

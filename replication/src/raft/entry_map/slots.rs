@@ -52,6 +52,10 @@ impl Slots {
         self.packs.get(place / PACK)?.slots().nth(place % PACK)
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
+        self.packs.iter().flat_map(Pack::slots).skip(self.skipped).chain(self.tail.iter().copied())
+    }
+
     pub(super) fn back(&self) -> Option<Slot> {
         self.len().checked_sub(1).and_then(|last| self.get(last))
     }
@@ -91,6 +95,7 @@ impl Slots {
         }
         let skipped = self.skipped + count;
         self.packs.drain(..skipped / PACK);
+        self.packs.shrink_to(2 * self.packs.len());
         self.skipped = skipped % PACK;
     }
 

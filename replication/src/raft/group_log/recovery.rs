@@ -13,7 +13,7 @@ use ottla_storage::{LogError, LogHealth, PartitionLog};
 use super::{RecoverError, Seat};
 use crate::raft::defects::Defect;
 use crate::raft::entry_map::{EntryMap, Rebuild};
-use crate::raft::journal::{GroupRecords, Record};
+use crate::raft::journal::{GroupRecords, Point, Record};
 
 /// A replica that comes back, with what its journal says of it.
 pub(super) struct Returning<'a> {
@@ -27,6 +27,15 @@ enum Rebuilt {
     Broken { at: Offset, why: String },
 }
 
+/// Which batch headers are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scan {
+    /// From a recent anchor on.
+    Recent,
+    /// From the purge point on.
+    All,
+}
+
 impl Returning<'_> {
     /// Makes log and journal agree, both durable; the entries that are left, and what is noted of them.
     pub(super) async fn agree(mut self) -> Result<(EntryMap, GroupRecords), RecoverError> {
@@ -35,12 +44,17 @@ impl Returning<'_> {
         }
         self.cut_damage().await?;
         self.empty_if_short().await?;
-        let mut rebuilt = self.rebuild()?;
+        let scan = if self.records.verify { Scan::All } else { Scan::Recent };
+        let mut rebuilt = self.rebuild(scan)?;
+        if scan == Scan::Recent && matches!(rebuilt, Rebuilt::Broken { .. }) {
+            // The cause may lie further back.
+            rebuilt = self.rebuild(Scan::All)?;
+        }
         if let Rebuilt::Broken { at, why } = rebuilt {
             self.cut_misfit(at, &why).await?;
-            rebuilt = self.rebuild()?;
+            rebuilt = self.rebuild(Scan::All)?;
         }
-        let (map, lost) = match rebuilt {
+        let (mut map, lost) = match rebuilt {
             Rebuilt::Whole(map, lost) => (map, lost),
             Rebuilt::Broken { why, .. } => return Err(RecoverError::Broken(why)),
         };
@@ -53,7 +67,19 @@ impl Returning<'_> {
             let synced = Record::Synced(self.seat.id, self.records.synced.min(map.end()));
             self.note(&[Record::Truncate(self.seat.id, map.next()), synced]).await?;
         }
+        if let Some(applied) = self.records.applied() {
+            self.write_anchors(map.missing_anchors(applied.index));
+            map.evict(applied.index);
+        }
         Ok((map, self.records))
+    }
+
+    fn write_anchors(&self, anchors: Vec<Point>) {
+        let Seat { id, journal, .. } = self.seat;
+        let write = |point| journal.write_lazily(&[Record::Anchor(*id, point)]).map(drop);
+        if let Err(error) = anchors.into_iter().try_for_each(write) {
+            tracing::warn!(group = %id, %error, "anchors not written; the next start scans the log again");
+        }
     }
 
     /// Whether the log ends where it does because it was cut there, of which the journal may not have heard.
@@ -151,7 +177,7 @@ impl Returning<'_> {
         self.records.purged.as_ref().map_or(Offset::ZERO, |(point, _)| point.end)
     }
 
-    fn rebuild(&self) -> Result<Rebuilt, RecoverError> {
+    fn rebuild(&self, scan: Scan) -> Result<Rebuilt, RecoverError> {
         let from = self.purged();
         self.seat.partition.inspect(|log, _| {
             let start = log.segments().next().map_or(Offset::ZERO, |(base, _)| base);
@@ -159,8 +185,11 @@ impl Returning<'_> {
                 return Err(RecoverError::StartsLate { start, purged: from });
             }
             let mut rebuild = Rebuild::new(&self.records);
+            if scan == Scan::Recent {
+                rebuild.skip_anchored(&self.records, log.log_end(), |end| term_before(log, end));
+            }
             let mut fault = None;
-            let walked = log.headers(from, |header| {
+            let walked = log.headers(rebuild.end(), |header| {
                 fault = rebuild.batch(header).err().map(|error| error.to_string());
                 match fault {
                     None => ControlFlow::Continue(()),
@@ -182,4 +211,14 @@ impl Returning<'_> {
             })
         })?
     }
+}
+
+/// The term of the batch that ends at `end`. Where it cannot be read, the scan meets the error again.
+fn term_before(log: &PartitionLog, end: Offset) -> Option<u64> {
+    let mut term = None;
+    let read = log.headers(end.plus(-1), |header| {
+        term = u64::try_from(header.leader_epoch.get()).ok();
+        ControlFlow::Break(())
+    });
+    read.ok().and(term)
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_protocol::model::Offset;
 
+use super::anchors;
 use super::record::{Departure, Identity, Point, Record, Recordless};
 use crate::partition::remote::RemoteMark;
 use crate::raft::{GroupId, StoredMembership, Vote};
@@ -18,7 +19,7 @@ pub struct GroupRecords {
     /// The last entry that is no more, with the membership as of it.
     pub purged: Option<(Point, StoredMembership)>,
     pub recordless: BTreeMap<u64, Recordless>,
-    /// Committed entries by index: their terms and where their records end.
+    /// Some committed entries by index: their terms and where their records end.
     pub anchors: BTreeMap<u64, (u64, Offset)>,
     /// The log was durable up to here at least.
     pub synced: Offset,
@@ -112,9 +113,7 @@ impl GroupRecords {
             }
             Record::LogStart(_, offset) => self.log_start = self.log_start.max(*offset),
             Record::Verify(_) => self.verify = true,
-            Record::Anchor(_, point) => {
-                self.anchors.insert(point.index, (point.term, point.end));
-            }
+            Record::Anchor(_, point) => anchors::insert(&mut self.anchors, *point),
             Record::Forget(_) => *self = Self::default(),
             Record::Left(_, point) => {
                 let Self { vote, suspect, identity, moved, .. } = *self;

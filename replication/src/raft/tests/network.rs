@@ -215,6 +215,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
             tokio::time::sleep(option.hard_ttl()).await;
             return Err(unreachable(&io::Error::from(io::ErrorKind::TimedOut)));
         }
+        let probe = crate::raft::Probe::take(&mut request.entries);
         request.entries = self.pack(request.entries).map_err(|error| unreachable(&error))?;
         let net = self.net.clone();
         let to = self.to;
@@ -227,6 +228,10 @@ impl RaftNetworkV2<TypeConfig> for Link {
             async move { group.append_entries(request).await }
         });
         match tokio::time::timeout(option.hard_ttl(), call).await {
+            Ok(Ok(AppendEntriesResponse::Success)) if probe.is_some() => {
+                probe.iter().for_each(|probe| probe.confirm());
+                Ok(AppendEntriesResponse::PartialSuccess(request.prev_log_id))
+            }
             Ok(answer) => answer,
             Err(_) => Err(unreachable(&io::Error::from(io::ErrorKind::TimedOut))),
         }

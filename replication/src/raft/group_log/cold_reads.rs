@@ -1,0 +1,138 @@
+//! Finds cold entries by counting batch headers from the nearest anchor or landmark.
+//!
+//! Owns: that scan, in short steps, and reporting headers that contradict the entry map as damage. Never:
+//! keeps what it found, or holds the map's lock while it reads.
+
+use std::io;
+use std::ops::ControlFlow;
+
+use ottla_protocol::model::Offset;
+use ottla_protocol::records::BatchHeader;
+use ottla_storage::LogError;
+
+use super::{GroupLog, epoch_of};
+use crate::partition::group::GroupLogEvents as _;
+use crate::raft::journal::Point;
+use crate::raft::{Batch, Committed, Entry, Payload};
+
+/// Headers that a search reads under the partition's lock before it lets other tasks run.
+const STEP: u64 = if cfg!(test) { 5 } else { 128 };
+
+impl GroupLog {
+    /// Where entry `index` ends, without a read: a lower bound where it is cold, `None` where it is purged.
+    pub(in crate::raft) fn end_at_least(&self, index: u64) -> Option<Offset> {
+        let exact = self.with_map(|map| map.point(index));
+        exact.or_else(|| self.nearest(|point| point.index <= index)).map(|point| point.end)
+    }
+
+    /// The entry with this index; the purge point counts.
+    pub(in crate::raft) async fn find_point(&self, index: u64) -> io::Result<Option<Point>> {
+        match self.with_map(|map| (map.point(index), map.is_cold(index))) {
+            (None, true) => self.search(|point| point.index <= index).await,
+            (known, _) => Ok(known),
+        }
+    }
+
+    /// The newest entry all of whose records lie below `offset`.
+    pub(in crate::raft) async fn find_ending_by(
+        &self,
+        offset: Offset,
+    ) -> io::Result<Option<Point>> {
+        match self.with_map(|map| map.ending_by(offset)) {
+            None => self.search(|point| point.end <= offset).await,
+            known => Ok(known),
+        }
+    }
+
+    /// The last anchor, landmark or purge point for which `is_before` holds.
+    fn nearest(&self, is_before: impl Fn(&Point) -> bool) -> Option<Point> {
+        let landmark = self.with_map(|map| map.last_landmark(&is_before)).filter(&is_before)?;
+        let anchor = self.journal.last_anchor(self.id, is_before);
+        Some(anchor.filter(|anchor| anchor.index > landmark.index).unwrap_or(landmark))
+    }
+
+    /// The last cold entry for which `is_before` holds.
+    async fn search(&self, is_before: impl Fn(&Point) -> bool) -> io::Result<Option<Point>> {
+        let Some(mut at) = self.nearest(&is_before) else { return Ok(None) };
+        loop {
+            let step = self.read_cold(at, STEP, u64::MAX)?;
+            if step.is_empty() {
+                match self.with_map(|map| map.purged()).filter(|purged| purged.index > at.index) {
+                    Some(purged) if is_before(&purged) => at = purged,
+                    Some(_) => return Ok(None),
+                    None => return Ok(Some(at)),
+                }
+            }
+            for (point, _) in step {
+                if !is_before(&point) {
+                    return Ok(Some(at));
+                }
+                at = point;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Up to `count` cold entries that follow `after`, of `bytes_max` in all unless the first is larger.
+    /// Empty where the next entry is not cold.
+    pub(in crate::raft) fn read_cold(
+        &self,
+        after: Point,
+        count: u64,
+        bytes_max: u64,
+    ) -> io::Result<Vec<(Point, Entry)>> {
+        let first = after.index + 1;
+        let next = self.with_map(|map| {
+            let landmark = map.next_landmark(after.index).filter(|_| map.is_cold(first))?;
+            Some((landmark, map.entry(landmark.index)))
+        });
+        let (landmark, last_batch) = match next {
+            None => return Ok(Vec::new()),
+            Some((at, Some(recordless))) if at.index == first => return Ok(vec![(at, recordless)]),
+            Some((at, recordless)) => (at, at.index - u64::from(recordless.is_some())),
+        };
+        let headers = self.headers(after.end, count.min(last_batch - after.index), bytes_max)?;
+        let (mut found, mut base) = (Vec::with_capacity(headers.len()), after.end);
+        for (index, header) in (first..).zip(headers) {
+            let term = if index == landmark.index { landmark.term } else { after.term };
+            let end = header.next_offset();
+            let ends_well =
+                if index == last_batch { end == landmark.end } else { end < landmark.end };
+            if header.base_offset != base || header.leader_epoch != epoch_of(term) || !ends_well {
+                break;
+            }
+            let bytes = u32::try_from(header.size()).unwrap_or(u32::MAX);
+            let payload = Payload::Batch(Batch::Stored { base, end, bytes });
+            let entry = Entry { term: Committed::new(term), index, payload };
+            found.push((Point { index, term, end }, entry));
+            base = end;
+        }
+        // What was purged meanwhile may have been deleted or compacted.
+        if found.is_empty() && self.with_map(|map| map.is_cold(first)) {
+            self.damaged(base);
+            let text = format!("the batch at offset {base} is not entry {first}");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        Ok(found)
+    }
+
+    /// The headers from offset `from` on, as far as they are undamaged.
+    fn headers(&self, from: Offset, count: u64, bytes_max: u64) -> io::Result<Vec<BatchHeader>> {
+        let (mut headers, mut bytes) = (Vec::new(), 0);
+        let see = |header: &BatchHeader| {
+            bytes += header.size() as u64;
+            if bytes <= bytes_max || headers.is_empty() {
+                headers.push(*header);
+            }
+            let has_room = bytes < bytes_max && (headers.len() as u64) < count;
+            if has_room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        match self.partition.inspect(|log, _| log.headers(from, see)).map_err(io::Error::other)? {
+            Ok(()) | Err(LogError::Damaged(_)) => Ok(headers),
+            Err(error) => {
+                self.partition.note(&error);
+                Err(io::Error::other(error))
+            }
+        }
+    }
+}
