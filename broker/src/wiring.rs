@@ -290,7 +290,8 @@ impl Broker {
         let (storage, mut ports) = stored(entry, (&configuration, &access, &host), begun).await?;
         startup.awaits("its partitions, and a controller that registers it");
         let (replicas, metadata, several) = storage.parts();
-        let registration = registration(&configuration.broker, advertised, incarnation, &replicas);
+        let registration =
+            registration(&configuration.broker, advertised, incarnation, &replicas, &host);
         let metrics = Arc::new(Metrics::new(&api::names()));
         let config = Arc::new(LiveConfig::new(configuration));
         let tier = tier.map(|tier| tier.open(&config, &machine, &replicas)).transpose()?;

@@ -79,6 +79,8 @@ pub struct NodeConfig {
     pub replica_selector: ReplicaSelector,
     /// How long small appends may gather for a follower that no commit needs.
     pub replica_gather: Duration,
+    /// How many replicas this broker takes; `None` leaves it to the machine's limits.
+    pub partitions_max: Option<u64>,
 }
 
 /// Which replica consumers are sent to (KIP-392).
@@ -316,6 +318,7 @@ impl NodeConfig {
             heartbeat_interval: typed.millis("broker.heartbeat.interval.ms")?,
             replica_lag_max: typed.millis("replica.lag.time.max.ms")?,
             replica_gather: typed.millis("ottla.replica.gather.ms")?,
+            partitions_max: u64::try_from(typed.long("ottla.max.partitions.per.broker")?).ok(),
             leader_rebalance: typed
                 .boolean("auto.leader.rebalance.enable")?
                 .then(|| typed.long("leader.imbalance.check.interval.seconds"))

@@ -7,6 +7,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use ottla_coordinator::metadata::BrokerLimits;
+
 const MIB: u64 = 1 << 20;
 /// Version 1 has no word for "unlimited", only a number that no machine reaches.
 const NO_LIMIT: u64 = 1 << 60;
@@ -40,6 +42,22 @@ impl MemoryShares {
             tails: share(64 * MIB, 16),
             keys: bytes(share(1 << 40, 8)),
         }
+    }
+}
+
+/// What bounds the number of replicas on this machine.
+#[must_use]
+pub fn machine_limits() -> BrokerLimits {
+    let number = |path: &str, after: &str| -> Option<u64> {
+        let text = fs::read_to_string(path).ok()?;
+        text.split_once(after)?.1.split_whitespace().next()?.parse().ok()
+    };
+    let installed = number("/proc/meminfo", "MemTotal:").map(|kib| kib << 10);
+    let memory = installed.into_iter().chain(limit(Path::new("/"))).min();
+    BrokerLimits {
+        replicas: None,
+        memory_mib: memory.map(|bytes| bytes / MIB),
+        memory_maps: number("/proc/sys/vm/max_map_count", ""),
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use ottla_config::BrokerConfig;
 use ottla_config::topic::has_tier;
 use ottla_coordinator::metadata::{
-    BrokerRecord, ControllerSettings, Endpoint, RegisterBroker, own_features,
+    BrokerLimits, BrokerRecord, ControllerSettings, Endpoint, RegisterBroker, own_features,
 };
 use ottla_protocol::model::{NodeId, Uuid};
 use ottla_replication::replicas::{NodeIdentity, Replicas};
@@ -34,7 +34,7 @@ use crate::metadata::service::{MetadataParts, MetadataService};
 use crate::platform::clock::flush_options;
 use crate::platform::host::Host;
 use crate::platform::live_config::Configuration;
-use crate::platform::memory::MemoryShares;
+use crate::platform::memory::{MemoryShares, machine_limits};
 use crate::platform::sockets::BoundListener;
 use crate::platform::stop::Stopping;
 use crate::services::Services;
@@ -143,13 +143,19 @@ pub(super) fn registration(
     endpoints: Vec<Endpoint>,
     incarnation: Uuid,
     replicas: &Replicas,
+    host: &Host,
 ) -> RegisterBroker {
+    let limits = match (config.node.partitions_max, host) {
+        (None, Host::System) => machine_limits(),
+        // A simulation's history must not depend on the machine.
+        (replicas, _) => BrokerLimits { replicas, ..BrokerLimits::default() },
+    };
     RegisterBroker {
         id: NodeId(config.node.node_id),
         incarnation,
         rack: config.node.rack.clone(),
         endpoints,
-        features: own_features(),
+        features: own_features().into_iter().chain(limits.to_features()).collect(),
         directories: replicas.directory_ids(),
     }
 }

@@ -64,6 +64,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Free space on a log directory's disk below which producers are refused. -1 is 256 MiB, or a tenth \
          of the disk if that is less.",
     ),
+    broker("ottla.max.partitions.per.broker", Long).default("-1").at_least(-1).used(
+        "How many partitions may have a replica on this broker; new topics and partitions beyond it are \
+         refused. -1 derives the limit from the broker's memory and `vm.max_map_count`.",
+    ),
     broker("ottla.published.port", Int).default("0").between(0, 65_535).used(
         "Port of the host that is forwarded to the first listener of a container: what clients on the \
          host are told with `advertised.listeners=auto`. 0 is the listener's own port.",

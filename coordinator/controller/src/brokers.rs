@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::model::{NodeId, Uuid};
 
+use super::capacity::is_limit;
 use super::decide::{Command, DecideContext, Decision};
 use super::elections::changes_for_broker;
 use super::error::ControllerError;
@@ -65,7 +66,8 @@ pub struct RegisterBroker {
     pub incarnation: Uuid,
     pub rack: Option<String>,
     pub endpoints: Vec<Endpoint>,
-    /// What its release knows beside Kafka's features: [`own_features`](features::own_features).
+    /// What its release knows beside Kafka's features: [`own_features`](features::own_features); and its
+    /// [`BrokerLimits`](crate::BrokerLimits).
     pub features: BTreeMap<String, (i16, i16)>,
     pub directories: Vec<Uuid>,
 }
@@ -90,7 +92,7 @@ impl Command for RegisterBroker {
         let of_kafka = SUPPORTED_FEATURES
             .iter()
             .map(|feature| (feature.name.to_owned(), (feature.least, feature.greatest)));
-        let own = self.features.into_iter().filter(|(name, _)| name == TIERS);
+        let own = self.features.into_iter().filter(|(name, _)| name == TIERS || is_limit(name));
         let features = of_kafka.chain(own).collect();
         let registration = BrokerRecord {
             id: self.id,

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::model::{NodeId, Uuid};
 
+use super::capacity::Admitted;
 use super::image::MetadataImage;
 use super::random::Random;
 use super::record::MetadataRecord;
@@ -24,12 +25,13 @@ pub struct DecideContext<'a> {
     pub random: Random,
     /// Replicas by node and log directory, counted once something has to be placed.
     load: Option<BTreeMap<(NodeId, Uuid), usize>>,
+    pub(super) admitted: Admitted,
 }
 
 impl<'a> DecideContext<'a> {
     #[must_use]
     pub fn new(settings: &'a ControllerSettings, seed: u128) -> Self {
-        Self { settings, random: Random::new(seed), load: None }
+        Self { settings, random: Random::new(seed), load: None, admitted: Admitted::default() }
     }
 
     /// The log directory of a node that a new replica goes to: the one with the fewest.

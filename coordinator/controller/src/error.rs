@@ -7,6 +7,7 @@
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, PartitionId, TopicName};
 
+use super::capacity::BrokerFull;
 use super::placement::PlacementError;
 use super::topic_name::InvalidTopicName;
 
@@ -39,6 +40,9 @@ pub enum ControllerError {
     TooManyPartitions,
     #[error("Unable to perform excessively large batch operation.")]
     BatchTooLarge,
+    /// Kafka has no such limit.
+    #[error(transparent)]
+    BrokerFull(#[from] BrokerFull),
     #[error("Found multiple manual partition assignments for partition {0}")]
     AssignedTwice(PartitionId),
     #[error("partitions should be a consecutive 0-based integer sequence")]
@@ -194,7 +198,9 @@ impl ControllerError {
             Self::PartitionsNotPositive
             | Self::PartitionsUnchanged(_)
             | Self::PartitionsNotIncreased { .. } => ErrorCode::InvalidPartitions,
-            Self::TooManyPartitions | Self::BatchTooLarge => ErrorCode::PolicyViolation,
+            Self::TooManyPartitions | Self::BatchTooLarge | Self::BrokerFull(_) => {
+                ErrorCode::PolicyViolation
+            }
             Self::AssignedTwice(_)
             | Self::AssignmentNotConsecutive
             | Self::NoReplicas

@@ -18,6 +18,7 @@ mod assignment;
 mod backup;
 mod beginnings;
 mod brokers;
+mod capacity;
 mod config_rules;
 mod configs;
 mod decide;
@@ -60,6 +61,7 @@ pub use apply::ApplyError;
 pub use backup::{Backup, BackupError};
 pub use beginnings::{Beginning, EpochBegan, Note};
 pub use brokers::{BrokerState, ChangeBrokerState, FormCluster, RegisterBroker, UnregisterBroker};
+pub use capacity::{BrokerFull, BrokerLimits, ExceededLimit};
 pub use config_rules::EffectiveConfig;
 pub use configs::{
     AlterConfigs, AlterConfigsReply, AlterTarget, ConfigChange, IncrementalAlterConfigs,

@@ -183,6 +183,10 @@ fn create(
     } else {
         assigned(image, topic)?
     };
+    // Groups and transactions have to work on a full cluster too.
+    if !topic_name::is_internal(&topic.name) {
+        context.admitted.admit(image, &replicas)?;
+    }
     let id = loop {
         let id = context.random.id();
         if image.topic_name(id).is_none() {
