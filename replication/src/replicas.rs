@@ -366,7 +366,7 @@ impl Replicas {
         let wanted = self.moves.preferred(&new.name).unwrap_or(new.directory);
         match self.directories.by_id(wanted).filter(|directory| directory.is_online()) {
             Some(assigned) => Ok(assigned),
-            None => self.directories.with_most_room(&self.counts()),
+            None => self.directories.with_most_room(),
         }
     }
 
@@ -449,14 +449,6 @@ impl Replicas {
         let log = PartitionLog::create(fs, path, new.settings.clone(), &context)?;
         directory.note_folder(&new.name);
         Ok(log)
-    }
-
-    fn counts(&self) -> BTreeMap<Uuid, usize> {
-        let mut counts = BTreeMap::new();
-        for placed in self.partitions.read().values() {
-            *counts.entry(placed.directory.id()).or_default() += 1;
-        }
-        counts
     }
 
     /// The journal of the log directory that holds a partition; `None` where none does. It is opened

@@ -35,8 +35,8 @@ mod thread;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 
 use ottla_protocol::model::Offset;
 
@@ -101,6 +101,25 @@ impl FlushJob {
     pub fn is_empty(&self) -> bool {
         self.files.is_empty() && self.dirs.is_empty()
     }
+}
+
+/// A place in the queue. It is dropped once all jobs before it are complete, which closes its channel.
+#[derive(Debug)]
+struct Barrier {
+    ticket: FlushTicket,
+    _reached: mpsc::Sender<()>,
+}
+
+impl FlushTarget for Barrier {
+    fn ticket(&self) -> &FlushTicket {
+        &self.ticket
+    }
+
+    fn begin(&self) -> FlushJob {
+        FlushJob::default()
+    }
+
+    fn complete(&self, _: FlushJob, _: io::Result<()>) {}
 }
 
 /// A flush that nobody else sees to.
@@ -199,6 +218,17 @@ impl FlushCoordinator {
             }
             Mode::Thread(shared) => shared.flush_all(targets),
         }
+    }
+
+    /// Flushes these logs as few batches. Unlike [`Self::flush_all`] it does not wait for later requests, so
+    /// it returns on a busy disk too.
+    pub fn flush_together(&self, targets: Vec<Arc<dyn FlushTarget>>) {
+        let Mode::Thread(shared) = &self.mode else { return self.flush_all(targets) };
+        targets.iter().for_each(|target| self.request(target));
+        let (reached, wait) = mpsc::channel();
+        shared.enqueue(Arc::new(Barrier { ticket: FlushTicket::new(), _reached: reached }));
+        shared.flush_here();
+        let _dropped = wait.recv();
     }
 
     /// Flushes whatever waits on the caller's thread, unless another thread is at it; says whether

@@ -97,14 +97,14 @@ impl ReplicaDirectories {
     /// say so.
     fn misplaced(&self, image: &MetadataImage, delta: &MetadataDelta) -> Vec<Whereabouts> {
         let node = self.me;
-        let mut found = Vec::new();
+        let (mut found, waiting) = (Vec::new(), self.topics.waiting());
         for topic in delta.partitions.keys().filter_map(|id| image.topic_by_id(*id)) {
             for (index, partition) in topic.iter() {
                 let Some(known) = partition.directory_of(node) else { continue };
                 let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
                 let at = match self.replicas.directory_of(&name) {
                     Some(directory) => directory,
-                    None if self.topics.waiting().contains(&topic.id) => continue,
+                    None if waiting.contains(&topic.id) => continue,
                     None if image.has_directory_of(partition, node) => LOST_DIRECTORY,
                     None => continue,
                 };

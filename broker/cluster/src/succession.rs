@@ -56,16 +56,19 @@ pub async fn known(leaders: &Leaders, clock: &Clock, partitions: &[(Uuid, i32)],
         view.is_none_or(|view| view.leader.is_some_and(|leader| leader != cluster.me))
     };
     let mut late = clock.sleep_until(from.plus(KEPT_MAX));
+    // A failover wakes this once for each partition, so those that are known are not looked at again.
+    let mut left = partitions.iter().peekable();
     loop {
         claims.mark_unchanged();
         local.mark_unchanged();
-        if partitions.iter().all(known) {
+        while left.next_if(|of| known(of)).is_some() {}
+        if left.peek().is_none() {
             return;
         }
         tokio::select! {
             biased;
             () = &mut late => {
-                let unknown = partitions.iter().find(|of| !known(of));
+                let unknown = left.peek();
                 tracing::debug!(?unknown, of = partitions.len(), "a client goes on without its leader");
                 return;
             }

@@ -306,16 +306,13 @@ impl Directories {
         self.all.iter().find(|directory| directory.holds(partition)).cloned()
     }
 
-    pub(super) fn with_most_room(
-        &self,
-        partitions: &BTreeMap<Uuid, usize>,
-    ) -> Result<Arc<Directory>, OpenError> {
+    pub(super) fn with_most_room(&self) -> Result<Arc<Directory>, OpenError> {
         let usable: Vec<&Arc<Directory>> = self.all.iter().filter(|dir| dir.is_online()).collect();
         let candidates: Vec<Candidate> = usable
             .iter()
             .map(|directory| Candidate {
                 available: directory.log_dir.space().map_or(0, |space| space.available),
-                partitions: partitions.get(&directory.id()).copied().unwrap_or_default(),
+                partitions: directory.folders.lock().len(),
             })
             .collect();
         place(&candidates)

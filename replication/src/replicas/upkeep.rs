@@ -17,6 +17,8 @@ use crate::partition::{Partition, PartitionError};
 
 /// So many logs share their syncs when they are closed. More would keep others who sync on that disk waiting.
 const CLOSED_TOGETHER: usize = 256;
+/// From so many logs on, their leader epochs are saved with shared syncs. After a start all logs have a new one.
+const SAVED_TOGETHER_FROM: usize = 16;
 
 /// Up to where a start takes a bad place for damage. What was reported as damaged stays so: a start after a
 /// power cut would cut the log there otherwise, and its offsets become other records'.
@@ -30,17 +32,25 @@ fn vouched(log: &PartitionLog) -> Offset {
 /// Recovery may only begin behind epochs that are in their file. A recovery point that goes back for their
 /// sake would have the next start take rot in what was acknowledged long ago for what a power cut took. Of a
 /// group the journal knows what was durable.
-fn save_epochs(partition: &Partition) {
-    if partition.is_replicated() {
-        return;
+fn save_epochs(directory: &Directory, mut logs: Vec<Arc<Partition>>) {
+    let is_behind = |log: &PartitionLog| {
+        log.recovery_point() < log.flushed() && *log.health() == LogHealth::Healthy
+    };
+    logs.retain(|it| !it.is_replicated() && it.inspect(|log, _| is_behind(log)).unwrap_or(false));
+    if logs.len() >= SAVED_TOGETHER_FROM {
+        // The second round makes the files' new names durable.
+        for _round in 0..2 {
+            let unflushed = logs.iter().filter_map(|partition| partition.unflushed());
+            directory.home().flusher.flush_together(unflushed.collect());
+        }
     }
-    let saved = partition.maintain(|log, _| {
-        let behind = log.recovery_point() < log.flushed() && *log.health() == LogHealth::Healthy;
-        if behind { log.flush_now() } else { Ok(()) }
-    });
-    if let Ok(Err(error)) = saved {
-        tracing::warn!(partition = %partition.name(), %error, "the epochs are not saved");
-        partition.note(&error);
+    for partition in logs {
+        let saved =
+            partition.maintain(|log, _| if is_behind(log) { log.flush_now() } else { Ok(()) });
+        if let Ok(Err(error)) = saved {
+            tracing::warn!(partition = %partition.name(), %error, "the epochs are not saved");
+            partition.note(&error);
+        }
     }
 }
 
@@ -133,7 +143,7 @@ impl Replicas {
     /// producers, so that neither costs much.
     pub fn checkpoint_recovery_points(&self) {
         for partition in self.all() {
-            let taken = partition.maintain(|log, _| match log.log_end() > log.log_start() {
+            let taken = partition.maintain(|log, _| match log.producer_snapshot_due() {
                 true => log.take_producer_snapshot(),
                 false => Ok(()),
             });
@@ -153,8 +163,16 @@ impl Replicas {
         }
     }
 
+    fn partitions_in(&self, directory: &Directory) -> Vec<Arc<Partition>> {
+        let all = self.partitions.read();
+        let here = all.values().filter(|it| it.directory.id() == directory.id());
+        here.map(|it| Arc::clone(&it.partition)).collect()
+    }
+
     fn write_recovery_points(&self) {
-        self.all().iter().for_each(|partition| save_epochs(partition));
+        for directory in self.directories.all().iter().filter(|dir| dir.is_online()) {
+            save_epochs(directory, self.partitions_in(directory));
+        }
         self.checkpoint(CheckpointKind::RecoveryPoint, |placed| {
             placed.partition.inspect(|log, _| vouched(log)).ok()
         });
@@ -224,11 +242,7 @@ impl Replicas {
     pub fn close(&self, now: Now) {
         let mut unclean = BTreeSet::new();
         for directory in self.directories.all().iter().filter(|dir| dir.is_online()) {
-            let all = self.partitions.read();
-            let here = all.values().filter(|it| it.directory.id() == directory.id());
-            let logs: Vec<Arc<Partition>> = here.map(|it| Arc::clone(&it.partition)).collect();
-            drop(all);
-            for logs in logs.chunks(CLOSED_TOGETHER) {
+            for logs in self.partitions_in(directory).chunks(CLOSED_TOGETHER) {
                 if !close_together(directory, logs, now) {
                     unclean.insert(directory.id());
                 }

@@ -13,8 +13,17 @@ use crate::segment::Segment;
 
 /// Snapshots kept besides those at the beginning of a segment.
 const STRAY_SNAPSHOTS: usize = 2;
+/// Replaying fewer offsets once costs less than a new file for the partition at every checkpoint.
+const SNAPSHOT_AFTER: i64 = 16;
 
 impl PartitionLog {
+    /// Whether enough was appended since the last producer snapshot for another to pay off.
+    #[must_use]
+    pub fn producer_snapshot_due(&self) -> bool {
+        let last = self.snapshots.last().copied().unwrap_or_else(|| self.segments[0].base());
+        self.log_end.since(last) >= SNAPSHOT_AFTER
+    }
+
     /// Writes producer state as of the log's end. It becomes durable with the next flush. Called
     /// when a segment is rolled; a driver that does it with every recovery-point checkpoint bounds
     /// how much a restart has to replay.
