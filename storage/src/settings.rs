@@ -60,6 +60,8 @@ pub struct LogSettings {
     /// `follower.fetch.last.tiered.offset.enable`, of the broker: a replica that lacks what a second tier has
     /// gets none of that, and begins behind it (KIP-1023).
     pub replicas_begin_copied: bool,
+    /// An append above `segment_bytes` gets a segment of its own, where Kafka refuses it.
+    pub oversized_appends: bool,
     /// `file.delete.delay.ms`
     pub file_delete_delay: Duration,
     /// `cleanup.policy`
@@ -101,6 +103,7 @@ impl Default for LogSettings {
             retention_bytes: None,
             local_retention: None,
             replicas_begin_copied: false,
+            oversized_appends: false,
             file_delete_delay: Duration::from_secs(60),
             cleanup: CleanupPolicy::Delete,
             max_message_bytes: 1_048_588,
@@ -130,6 +133,7 @@ impl From<&TopicConfig> for LogSettings {
                 bytes: tier.local_retention_bytes.map(|size| size.bytes()),
             }),
             replicas_begin_copied: false,
+            oversized_appends: false,
             file_delete_delay: topic.file_delete_delay,
             cleanup: match (policy.delete, policy.compact) {
                 (true, false) => CleanupPolicy::Delete,

@@ -12,6 +12,8 @@ use ottla_coordinator::metadata::BrokerLimits;
 const MIB: u64 = 1 << 20;
 /// Version 1 has no word for "unlimited", only a number that no machine reaches.
 const NO_LIMIT: u64 = 1 << 60;
+/// A start writes up to two metadata records for each partition, which have to fit into one batch.
+const REPLICAS_MAX: u64 = 200_000;
 
 /// The most that each kind of buffer holds, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,7 +57,7 @@ pub fn machine_limits() -> BrokerLimits {
     let installed = number("/proc/meminfo", "MemTotal:").map(|kib| kib << 10);
     let memory = installed.into_iter().chain(limit(Path::new("/"))).min();
     BrokerLimits {
-        replicas: None,
+        replicas: Some(REPLICAS_MAX),
         memory_mib: memory.map(|bytes| bytes / MIB),
         memory_maps: number("/proc/sys/vm/max_map_count", ""),
     }

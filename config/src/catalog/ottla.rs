@@ -66,7 +66,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     broker("ottla.max.partitions.per.broker", Long).default("-1").at_least(-1).used(
         "How many partitions may have a replica on this broker; new topics and partitions beyond it are \
-         refused. -1 derives the limit from the broker's memory and `vm.max_map_count`.",
+         refused. -1 derives the limit from the broker's memory and `vm.max_map_count`, up to 200000.",
     ),
     broker("ottla.published.port", Int).default("0").between(0, 65_535).used(
         "Port of the host that is forwarded to the first listener of a container: what clients on the \

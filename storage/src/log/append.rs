@@ -238,7 +238,7 @@ impl PartitionLog {
     /// is taken: its segments may have been larger.
     fn check_fits(&self, placed: &[Placed]) -> Result<(), AppendError> {
         let (bytes, max) = (bytes_of(placed), self.settings.segment_bytes);
-        if bytes > u64::from(max) {
+        if bytes > u64::from(max) && !self.settings.oversized_appends {
             return Err(AppendError::AppendTooLarge { bytes, max });
         }
         Ok(())

@@ -206,6 +206,7 @@ fn settings() -> LogSettings {
         retention_age: None,
         retention_bytes: None,
         segment_bytes: SEGMENT_BYTES,
+        oversized_appends: true,
         max_message_bytes: BATCH_BYTES_MAX,
         ..LogSettings::default()
     }
@@ -227,4 +228,29 @@ fn encode(records: &[MetadataRecord], now: Now) -> Result<LeaderBatch, MetadataE
     let header =
         BatchHeader::parse(&bytes).map_err(|error| MetadataError::Batch(error.to_string()))?;
     Ok(LeaderBatch { header, payload: bytes.slice(HEADER..) })
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::model::{MonoTime, Timestamp};
+    use ottla_storage::fs::MemoryFileSystem;
+    use ottla_storage::{LeaderAppend, LogResources, OpenContext, PartitionLog};
+
+    use super::*;
+
+    /// A broker's start changes the leader of all its partitions in one batch.
+    #[test]
+    fn a_command_may_be_larger_than_a_segment() {
+        let now = Now { mono: MonoTime::default(), wall: Timestamp(0) };
+        let context = OpenContext::new(now, LogResources::new(8, 0));
+        let settings = LogSettings { segment_bytes: 100, ..settings() };
+        let fs = Arc::new(MemoryFileSystem::new());
+        let mut log = PartitionLog::create(fs, "/log".into(), settings, &context).unwrap();
+        let batches = &[encode(&vec![MetadataRecord::Snapshot; 10], now).unwrap()];
+        let append = LeaderAppend { batches, origin: AppendOrigin::Coordinator, frame_bytes: 0 };
+        for segments in 1..=2 {
+            log.append_as_leader(&append, FIRST_EPOCH, now).unwrap();
+            assert_eq!(log.segment_count(), segments);
+        }
+    }
 }
