@@ -290,8 +290,7 @@ impl Broker {
         let (storage, mut ports) = stored(entry, (&configuration, &access, &host), begun).await?;
         startup.awaits("its partitions, and a controller that registers it");
         let (replicas, metadata, several) = storage.parts();
-        let registration =
-            registration(&configuration.broker, advertised, incarnation, &replicas, &host);
+        let broker = registration(&configuration.broker, advertised, incarnation, &replicas, &host);
         let metrics = Arc::new(Metrics::new(&api::names()));
         let config = Arc::new(LiveConfig::new(configuration));
         let tier = tier.map(|tier| tier.open(&config, &machine, &replicas)).transpose()?;
@@ -299,7 +298,7 @@ impl Broker {
         let cluster = several.as_ref().map(|several| Arc::clone(&several.cluster));
         let floors = Floors::join(ground, (replicas, metadata), cluster, tier);
         let services = services(&floors, (endpoints, access), faults, options.log_filter);
-        let (entered, early) = enter(&floors, &services, several, registration, &mut tasks).await;
+        let (entered, early) = enter(&floors, &services, several, broker, &mut tasks).await;
         let broker = Self {
             services,
             addresses,

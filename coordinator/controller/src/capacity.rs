@@ -10,8 +10,6 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::model::NodeId;
 
-use super::image::MetadataImage;
-
 /// Resident memory of an idle partition with one replica, and of one replica of a Raft group.
 const SINGLE_KIB: u64 = 12;
 const REPLICATED_KIB: u64 = 100;
@@ -130,26 +128,26 @@ impl Load {
 }
 
 impl Admitted {
-    /// Counts new partitions in, all or none.
-    pub(super) fn admit(
+    /// Counts new partitions in, all or none. `topics` gives the replicas of existing partitions.
+    pub(super) fn admit<'a>(
         &mut self,
-        image: &MetadataImage,
         partitions: &[Vec<NodeId>],
+        mut topics: impl Iterator<Item = impl ExactSizeIterator<Item = &'a Vec<NodeId>>> + Clone,
+        features_of: impl Fn(NodeId) -> Option<&'a Features>,
     ) -> Result<(), BrokerFull> {
-        let all = || image.topics().map(|topic| topic.partitions.len() as u64).sum();
+        let all = || topics.clone().map(|partitions| partitions.len() as u64).sum();
         let at_most =
             Load { single: 0, replicated: *self.partitions_before.get_or_insert_with(all) };
         let mut new = count(partitions.iter());
         for (&broker, added) in &mut new {
             *added = added.plus(self.added.get(&broker));
-            let Some(registered) = image.broker(broker) else { continue };
-            let limits = BrokerLimits::from_features(&registered.registration.features);
+            let Some(limits) = features_of(broker).map(BrokerLimits::from_features) else {
+                continue;
+            };
             if limits.exceeded_by(added.plus(Some(&at_most))).is_none() {
                 continue;
             }
-            let before = self.before.get_or_insert_with(|| {
-                count(image.topics().flat_map(|topic| &topic.partitions).map(|it| &it.replicas))
-            });
+            let before = self.before.get_or_insert_with(|| count(topics.by_ref().flatten()));
             let load = added.plus(before.get(&broker));
             if let Some(limit) = limits.exceeded_by(load) {
                 return Err(BrokerFull { broker, replicas: load.single + load.replicated, limit });

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::model::{NodeId, Uuid};
 
-use super::capacity::Admitted;
+use super::capacity::{Admitted, BrokerFull};
 use super::image::MetadataImage;
 use super::random::Random;
 use super::record::MetadataRecord;
@@ -25,13 +25,25 @@ pub struct DecideContext<'a> {
     pub random: Random,
     /// Replicas by node and log directory, counted once something has to be placed.
     load: Option<BTreeMap<(NodeId, Uuid), usize>>,
-    pub(super) admitted: Admitted,
+    admitted: Admitted,
 }
 
 impl<'a> DecideContext<'a> {
     #[must_use]
     pub fn new(settings: &'a ControllerSettings, seed: u128) -> Self {
         Self { settings, random: Random::new(seed), load: None, admitted: Admitted::default() }
+    }
+
+    /// Checks that the brokers of new partitions have room for them, beside this command's earlier ones.
+    pub(super) fn admit(
+        &mut self,
+        image: &MetadataImage,
+        partitions: &[Vec<NodeId>],
+    ) -> Result<(), BrokerFull> {
+        let topics =
+            image.topics.values().map(|topic| topic.partitions.iter().map(|it| &it.replicas));
+        let features_of = |node| image.broker(node).map(|broker| &broker.registration.features);
+        self.admitted.admit(partitions, topics, features_of)
     }
 
     /// The log directory of a node that a new replica goes to: the one with the fewest.

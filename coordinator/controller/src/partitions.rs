@@ -101,7 +101,7 @@ fn grow(
             placed
         }
     };
-    context.admitted.admit(image, &replicas)?;
+    context.admit(image, &replicas)?;
     let first = i32::try_from(partitions).unwrap_or(i32::MAX);
     Ok((first..)
         .map(PartitionId)

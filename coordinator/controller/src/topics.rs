@@ -185,7 +185,7 @@ fn create(
     };
     // Groups and transactions have to work on a full cluster too.
     if !topic_name::is_internal(&topic.name) {
-        context.admitted.admit(image, &replicas)?;
+        context.admit(image, &replicas)?;
     }
     let id = loop {
         let id = context.random.id();

@@ -17,7 +17,7 @@ use crate::partition::{Partition, PartitionError};
 
 /// So many logs share their syncs when they are closed. More would keep others who sync on that disk waiting.
 const CLOSED_TOGETHER: usize = 256;
-/// From so many logs on, their leader epochs are saved with shared syncs. After a start all logs have a new one.
+/// From so many logs on, their leader epochs are saved with shared syncs.
 const SAVED_TOGETHER_FROM: usize = 16;
 
 /// Up to where a start takes a bad place for damage. What was reported as damaged stays so: a start after a

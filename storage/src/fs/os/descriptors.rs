@@ -129,7 +129,7 @@ impl Pool {
         Ok(handle)
     }
 
-    /// Runs a call that needs a descriptor. Where the process has none left, the pool gives up one of its own.
+    /// Runs a call that needs a descriptor. Where the process has none left, the pool gives one up.
     pub(super) fn retrying<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
         for _ in 0..RETRIES_MAX {
             match call() {
