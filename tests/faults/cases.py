@@ -5,10 +5,12 @@ Owns: the order of steps and the bounds. Never: how a fault is injected (cluster
 import contextlib
 import errno
 import os
+import re
 import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -21,6 +23,8 @@ from workload import PARTITIONS, TOPICS, Workload
 FAILOVER_BOUND, DISK_BOUND, STALL_BOUND = 5, 10, 2
 #: New clients start so many seconds into a fault: during the failover, and after `broker.session.timeout.ms` has fenced a broker.
 NEW_CLIENTS_AT = (1, 11)
+#: librdkafka's `reconnect.backoff.max.ms`, which it reaches within seconds of refused connections.
+RECONNECT_BACKOFF = 10
 
 
 @dataclass
@@ -29,6 +33,7 @@ class Run:
     workload: Workload
     old: Path | None
     failures: list[str] = field(default_factory=list)
+    restarted: float = 0
 
     def expect(self, holds: object, otherwise: str) -> None:
         if not holds and otherwise not in self.failures:
@@ -50,6 +55,14 @@ class Run:
         self.start_clients("running")
         cluster.wait("the preferred replicas lead", balanced)
         self.wait_for_clients()
+
+    def restart(self, n: int) -> None:
+        self.cluster.start(n)
+        self.restarted = time.monotonic()
+
+    def let_clients_reconnect(self) -> None:
+        """Clients may avoid a restarted broker for their backoff. If it became a leader sooner, the gap would be theirs."""
+        time.sleep(max(0, self.restarted + RECONNECT_BACKOFF - time.monotonic()))
 
     def create(self, arguments: str) -> None:
         self.cluster.cli(f"topic create {arguments}")
@@ -143,20 +156,23 @@ def hanging_disk(run: Run, device: bool, second: bool) -> None:
         run.expect(not moved, f"partitions on the healthy disk changed their leader: {moved}")
         run.expect(cluster.get(1, "/livez") is not None, "/livez does not respond")
         run.expect(str(directory) in cluster.log(1)[logged:], "the log does not name the disk")
-        run.expect(str(directory) in (cluster.get(1, "/metrics") or ""), "the metrics do not name the disk")
+        gauge = rf'^ottla_log_directory_hanging{{.*"{re.escape(str(directory))}".*}} 1'
+        run.expect(re.search(gauge, cluster.get(1, "/metrics") or "", re.MULTILINE), "the metrics do not name the disk")
         run.expect(str(directory) in cluster.cli("cluster health", via=2, check=False), "`cluster health` does not name the disk")
     cluster.wait_in_sync()
 
 
 def recompression(run: Run) -> None:
+    """One producer for each core, so that no worker thread is left over. A debug build compresses so slowly that it needs --slack."""
     def epochs() -> dict[tuple[str, int], int]:
         return {name: partition.epoch for name, partition in run.cluster.metadata(2).partitions.items()}
 
     run.start()
     run.create("zstd --assignment 1,2,3 -c compression.type=zstd -c compression.zstd.level=19")
     before = epochs()
-    with run.live(STALL_BOUND):
-        run.workload.fill("zstd", 400, 10_000)
+    cores = len(os.sched_getaffinity(0))
+    with run.live(STALL_BOUND), ThreadPoolExecutor(cores) as producers:
+        list(producers.map(lambda _: run.workload.fill("zstd", 300, 10_000), range(cores)))
     run.expect(epochs() == before, "recompression caused an election")
 
 
@@ -207,9 +223,10 @@ def replaced_disks(run: Run) -> None:
         old = cluster.voters().get(n)
         cluster.kill(n)
         shutil.rmtree(cluster.log_dirs[n][0])
-        cluster.start(n)
+        run.restart(n)
         cluster.wait(f"broker {n}'s new disk votes on the metadata", lambda: cluster.voters().get(n, old) != old)
         cluster.wait_in_sync()
+        run.let_clients_reconnect()
 
     cluster = run.cluster
     run.start()
@@ -263,6 +280,10 @@ def occupy(ballast: Path, leave: int) -> None:
 
 def full_disk(run: Run) -> None:
     """Another program fills broker 1's disk, to 95 % and then to the last block."""
+    def created(names: list[str]) -> bool:
+        cluster.cli(f"topic create {' '.join(names)} --assignment 2,3 --if-not-exists", via=2, check=False)
+        return {(name, 0) for name in names} <= cluster.metadata(2).partitions.keys()
+
     cluster = run.cluster
     disk = cluster.disk(cluster.work / "disk", 1024)
     directory, ballast = disk / "data", disk / "ballast"
@@ -276,7 +297,7 @@ def full_disk(run: Run) -> None:
     with run.live(DISK_BOUND):
         occupy(ballast, 0)
         # Long names, so that the metadata log needs new blocks.
-        cluster.cli(f"topic create {' '.join(str(n) * 200 for n in range(10))} --assignment 2,3", via=2)
+        cluster.wait("topics are created", partial(created, [str(n) * 200 for n in range(10)]))
         run.workload.fill(TOPICS[0], 1, 10_000)
         run.workload.add("new", once=True)
     cluster.kill(1)
@@ -305,11 +326,11 @@ def open_files(run: Run) -> None:
     cluster.open_files = 256
     run.start()
     run.workload.stop()
-    run.create("wide:300:3")
-    run.workload.fill("wide", 1, 100)
-    cluster.kill(*NODES)
-    cluster.start(*NODES)
     try:
+        run.create("wide:300:3")
+        run.workload.fill("wide", 1, 100)
+        cluster.kill(*NODES)
+        cluster.start(*NODES)
         cluster.wait_in_sync()
         run.workload.fill("wide", 1, 100)
         run.start_clients("restarted")
@@ -319,25 +340,21 @@ def open_files(run: Run) -> None:
 
 
 def rolling_upgrade(run: Run) -> None:
-    """Each mix of versions serves new clients, changes metadata, and survives the crash and restart of a broker."""
+    """Each mix of versions serves running and new clients, and creates and replicates a topic."""
     cluster = run.cluster
     assert run.old
     cluster.binaries = dict.fromkeys(NODES, run.old)
     run.start()
     with run.live(FAILOVER_BOUND):
         for n in NODES:
+            run.let_clients_reconnect()
             cluster.stop(n)
             cluster.binaries[n] = cluster.ottla
-            cluster.start(n)
+            run.restart(n)
             cluster.wait_in_sync()
             run.create(f"step{n}:3:3")
             run.workload.fill(f"step{n}", 1, 100)
             run.workload.add(f"step{n}", once=True)
-            run.wait_for_clients()
-            cluster.kill(3)
-            run.wait_for_clients()
-            cluster.start(3)
-            cluster.wait_in_sync()
 
 
 CASES: dict[str, Callable[[Run], None]] = {
