@@ -1,10 +1,12 @@
 //! The offline checker: is a history one that a correct log could have given?
 //!
 //! Owns: checks C1-C4, C13, C14, C17, C22, the groups' C9-C12, the transactions' C5, C6 and C11, the queues'
-//! C18-C21, the second tier's C23 and C24, the payloads' C25 and a restore's C26-C29 of a history. Never: runs
-//! anything, or knows where a history came from. Each check is linear, or n log n, per partition.
+//! C18-C21, the second tier's C23 and C24, the payloads' C25, a restore's C26-C29 and availability's C30 and
+//! C31 of a history. Never: runs anything, or knows where a history came from.
+//! Each check is linear, or n log n, per partition.
 
 mod groups;
+mod liveness;
 mod log;
 mod payloads;
 mod queues;
@@ -26,7 +28,7 @@ pub(crate) type Tp = (String, i32);
 /// One thing that must not be.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Violation {
-    /// `C1` to `C29`.
+    /// `C1` to `C31`.
     pub check: &'static str,
     pub what: String,
 }
@@ -90,5 +92,6 @@ pub fn check(events: &[Event]) -> Verdict {
     tiers::check(events, &mut findings, &mut counts);
     payloads::check(events, &mut findings, &mut counts);
     restore::check(events, &mut findings, &mut counts);
+    liveness::check(events, &mut findings);
     Verdict { violations: findings.found, counts }
 }

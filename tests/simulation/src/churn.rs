@@ -4,7 +4,7 @@
 //! of who votes on the metadata, and the last reassignment, to all nodes. Never: judges; what is refused
 //! or unknown is asked again in time.
 
-mod voters;
+pub(crate) mod voters;
 
 use std::io;
 use std::sync::Arc;

@@ -53,6 +53,8 @@ pub struct Connection {
     correlation: i32,
     /// What was sent, where it is to come again.
     said: Option<Said>,
+    /// `request.timeout.ms`, in place of the short timeout that each request has by itself.
+    pub(crate) request_timeout: Option<Duration>,
 }
 
 /// What a fetch of one partition came to.
@@ -112,7 +114,7 @@ impl Connection {
     /// Those of the network, and a timeout.
     pub async fn open(host: &str, deadline: Duration) -> io::Result<Self> {
         let stream = within(deadline, TcpStream::connect((host, PORT))).await?;
-        Ok(Self { stream, correlation: 0, said: None })
+        Ok(Self { stream, correlation: 0, said: None, request_timeout: None })
     }
 
     /// All that is sent until `after` comes again then, to `host`, on a connection of its own.
@@ -173,7 +175,7 @@ impl Connection {
         request: &R,
         deadline: Duration,
     ) -> io::Result<R::Response> {
-        within(deadline, async {
+        within(self.request_timeout.unwrap_or(deadline), async {
             self.send(version, request).await?;
             self.receive::<R>(version).await
         })
@@ -239,9 +241,10 @@ impl Connection {
         let topic = TopicProduceData::default()
             .with_name(TopicName(text(to.topic)))
             .with_partition_data(vec![data]);
+        let timeout = self.request_timeout.map_or(5_000, |timeout| timeout.as_millis());
         let request = ProduceRequest::default()
             .with_acks(-1)
-            .with_timeout_ms(5_000)
+            .with_timeout_ms(i32::try_from(timeout).map_err(broken)?)
             .with_topic_data(vec![topic]);
         self.send(PRODUCE_VERSION, &request).await
     }

@@ -6,7 +6,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla_storage::flush::{FlushCoordinator, SyncPolicy};
@@ -47,6 +47,8 @@ struct Shared {
     manner: Mutex<Manner>,
     shipped: AtomicU64,
     noticing_since: Mutex<Duration>,
+    hangs: AtomicBool,
+    out_of_files: AtomicBool,
 }
 
 /// One host's disk; clones are the same.
@@ -77,7 +79,9 @@ impl HostDisk {
         let sim = SimFileSystem::new(random.next(), options);
         let (random, manner) = (Mutex::new(random.split()), Mutex::default());
         let (shipped, noticing_since) = (AtomicU64::new(0), Mutex::default());
-        Self { shared: Arc::new(Shared { sim, random, manner, shipped, noticing_since }) }
+        let (hangs, out_of_files) = Default::default();
+        let shared = Shared { sim, random, manner, shipped, noticing_since, hangs, out_of_files };
+        Self { shared: Arc::new(shared) }
     }
 
     /// Looks out for the next write to a file whose path has this in it, which [`Self::has_noticed`] tells.
@@ -121,8 +125,43 @@ impl HostDisk {
         self.shared.sim.exists(Path::new("/")).is_ok()
     }
 
+    /// No flush completes. Direct calls do: they would block the simulation's only thread.
+    pub(crate) fn hang(&self) {
+        self.shared.hangs.store(true, Ordering::Relaxed);
+    }
+
+    /// Calls that need a new file descriptor fail.
+    pub(crate) fn run_out_of_files(&self) {
+        self.shared.out_of_files.store(true, Ordering::Relaxed);
+    }
+
+    fn take_descriptor(&self) -> io::Result<()> {
+        const EMFILE: i32 = 24;
+        if self.shared.out_of_files.load(Ordering::Relaxed) {
+            return Err(io::Error::from_raw_os_error(EMFILE));
+        }
+        Ok(())
+    }
+
+    /// Leaves no free space, except what is deleted from now on.
+    pub(crate) fn fill(&self) -> io::Result<()> {
+        // A disk without a capacity does not count what is used.
+        self.shared.sim.set_capacity(1 << 40);
+        let space = self.space(Path::new("/"))?;
+        self.shared.sim.set_capacity(space.total - space.available);
+        Ok(())
+    }
+
+    /// Makes it an empty disk.
+    pub(crate) fn erase(&self) -> io::Result<()> {
+        self.remove_dir_all(Path::new("/data"))?;
+        self.sync_disk(Path::new("/"))
+    }
+
     /// No more faults but what a crash does.
     pub fn heal(&self) {
+        self.shared.hangs.store(false, Ordering::Relaxed);
+        self.shared.out_of_files.store(false, Ordering::Relaxed);
         self.shared.sim.power_off_at(u64::MAX);
         self.shared.sim.clear_faults();
         self.shared.sim.set_rates(FaultRates::default());
@@ -141,7 +180,7 @@ impl HostDisk {
 /// Flushes what waits, each time after as long as a sync takes on this disk. Ends with the host.
 async fn flush(disk: HostDisk, coordinator: FlushCoordinator) {
     loop {
-        if coordinator.waiting() > 0 {
+        if coordinator.waiting() > 0 && !disk.shared.hangs.load(Ordering::Relaxed) {
             tokio::time::sleep(disk.next_sync()).await;
             coordinator.flush_pending();
         } else {
@@ -152,6 +191,7 @@ async fn flush(disk: HostDisk, coordinator: FlushCoordinator) {
 
 impl FileSystem for HostDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        self.take_descriptor()?;
         self.shared.sim.open(path, mode)
     }
 
@@ -176,6 +216,7 @@ impl FileSystem for HostDisk {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.take_descriptor()?;
         self.shared.sim.list(path)
     }
 
@@ -184,6 +225,7 @@ impl FileSystem for HostDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.take_descriptor()?;
         self.shared.sim.sync_dir(path)
     }
 

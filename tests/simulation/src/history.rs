@@ -124,6 +124,14 @@ pub struct Written {
     pub records: Vec<(i32, Option<i64>, u64)>,
 }
 
+/// What a client wants of a partition.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Access {
+    Write,
+    Read,
+}
+
 /// An operation. Unless something else is said, `ok` events carry what was seen.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
@@ -285,6 +293,26 @@ pub enum Op {
         all: Vec<(i64, u64)>,
         committed: Vec<(i64, u64)>,
     },
+    /// From now on every partition has a connected, healthy majority, and no client may wait longer than this.
+    /// `None` ends that.
+    Bound {
+        millis: Option<u64>,
+    },
+    /// With `invoke` a client begins to try; with `ok` it has succeeded, after any number of retries.
+    Progress {
+        topic: String,
+        partition: i32,
+        access: Access,
+    },
+    /// A partition in one broker's Metadata, and where each replica's log ends on its disk just afterwards.
+    Isr {
+        topic: String,
+        partition: i32,
+        node: i32,
+        leader: i32,
+        isr: Vec<i32>,
+        log_ends: Vec<(i32, i64)>,
+    },
     /// An answer that a correct broker never gives there.
     Unexpected {
         what: String,
@@ -364,9 +392,9 @@ impl History {
         self.inner.lock().hash
     }
 
-    #[must_use]
-    pub fn events(&self) -> Vec<Event> {
-        self.inner.lock().events.clone()
+    /// Lends the events; `read` must not record any.
+    pub fn with_events<T>(&self, read: impl FnOnce(&[Event]) -> T) -> T {
+        read(&self.inner.lock().events)
     }
 
     #[must_use]

@@ -27,6 +27,7 @@ use ottla_simulation::faults::Rhythm;
 use ottla_simulation::history::{self, History};
 use ottla_simulation::scenario::Plan;
 use ottla_simulation::scenario::brokers::{self, Layout};
+use ottla_simulation::scenario::lasting::Fault;
 use ottla_simulation::scenario::restore::Loss;
 use ottla_simulation::workload::Repeats;
 use ottla_simulation::world;
@@ -43,7 +44,10 @@ scenarios: single, holes, rot; cluster, torn, decay, restarts, churn,
            elections, members, repeats, absences, gone, spares,
            copies, handovers, ends; queue, queues;
            tier, tiers, losses, archives, topics;
-           restore, restores, cut-off
+           restore, restores, cut-off;
+           with one lasting fault, whatever --millis says: isolated, link, one-way,
+           no-outbound, blocked-port, hanging-syncs, paused, returning,
+           replaced-disks, full-disk, out-of-files
 options: --millis N    how long faults go on, in simulated milliseconds
          --bug NAME    puts a known bug back
          --history F   writes the history as JSON lines
@@ -110,6 +114,7 @@ fn layout(scenario: &str) -> Option<Layout> {
     let copying = |brokers| Layout { groups: false, transactions: true, ..of(brokers) };
     let working = |brokers| Layout { groups: false, queue: true, ..of(brokers) };
     let tiered = |brokers| Layout { groups: false, tiered: true, ..of(brokers) };
+    let lasting = |fault| Layout { lasting: Some(fault), ..of(3) };
     let layout = match scenario {
         "single" => of(1),
         "holes" => Layout { survival: Survival::AnySubset, ..of(1) },
@@ -138,6 +143,17 @@ fn layout(scenario: &str) -> Option<Layout> {
         "restore" => Layout { loss: Some(Loss::Power), ..tiered(1) },
         "restores" => Layout { loss: Some(Loss::Power), ..tiered(3) },
         "cut-off" => Layout { loss: Some(Loss::CutOff), ..tiered(1) },
+        "isolated" => lasting(Fault::Isolated),
+        "link" => lasting(Fault::Link),
+        "one-way" => lasting(Fault::OneWay),
+        "no-outbound" => lasting(Fault::NoOutbound),
+        "blocked-port" => lasting(Fault::BlockedPort),
+        "hanging-syncs" => lasting(Fault::HangingSyncs),
+        "paused" => lasting(Fault::Paused),
+        "returning" => lasting(Fault::Returning),
+        "replaced-disks" => lasting(Fault::ReplacedDisks),
+        "full-disk" => lasting(Fault::FullDisk),
+        "out-of-files" => lasting(Fault::OutOfFiles),
         _ => return None,
     };
     Some(layout)

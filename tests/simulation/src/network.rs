@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
+use crate::firewall::Firewall;
 use crate::random::Random;
 
 /// The network of the host that runs.
@@ -24,6 +25,7 @@ use crate::random::Random;
 pub struct Turmoil {
     /// Decides which connections that this host makes are said again.
     repeats: Option<Mutex<Random>>,
+    firewall: Option<Firewall>,
 }
 
 impl Turmoil {
@@ -31,7 +33,13 @@ impl Turmoil {
     /// request comes twice, the second time late.
     #[must_use]
     pub const fn repeating(random: Random) -> Self {
-        Self { repeats: Some(Mutex::new(random)) }
+        Self { repeats: Some(Mutex::new(random)), firewall: None }
+    }
+
+    /// One whose outgoing connections pass a firewall.
+    #[must_use]
+    pub const fn behind(firewall: Firewall) -> Self {
+        Self { repeats: None, firewall: Some(firewall) }
     }
 
     /// When the bytes of a new connection come again; most never do.
@@ -138,6 +146,9 @@ impl SimulatedNetwork for Turmoil {
 
     fn dial<'a>(&'a self, to: &'a str) -> Pending<'a, Box<dyn ByteStream>> {
         Box::pin(async move {
+            if let Some(firewall) = &self.firewall {
+                return Ok(Box::new(firewall.connect(to).await?) as Box<dyn ByteStream>);
+            }
             let stream = TcpStream::connect(to).await?;
             let Some(after) = self.repeats_after() else {
                 return Ok(Box::new(stream) as Box<dyn ByteStream>);

@@ -3,6 +3,7 @@
 //! Owns: the outcome of a run and how its parts are put together. Never: a rule of the product.
 
 pub mod brokers;
+pub mod lasting;
 mod replicas;
 pub mod restore;
 mod tiers;
@@ -49,7 +50,7 @@ pub(crate) struct Tally {
 
 impl Outcome {
     pub(crate) fn of(plan: &Plan, tally: Tally) -> Self {
-        let verdict = check::check(&plan.history.events());
+        let verdict = plan.history.with_events(check::check);
         let mut violations = verdict.violations;
         violations.extend(tally.extra);
         let disks = tally

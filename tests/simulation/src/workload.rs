@@ -390,7 +390,7 @@ impl ReaderTask {
     }
 }
 
-fn poll_of(desk: &Desk, partition: i32, node: i32, read: (i64, &Fetched)) -> Poll {
+pub(crate) fn poll_of(desk: &Desk, partition: i32, node: i32, read: (i64, &Fetched)) -> Poll {
     let (from, fetched) = read;
     Poll {
         topic: desk.topic.to_string(),

@@ -2,6 +2,7 @@
 //!
 //! A failing seed is printed with the command that replays it.
 
+use std::io::Write as _;
 use std::process::{Command, Output};
 
 /// How long faults go on in one seed here, in simulated milliseconds.
@@ -171,6 +172,46 @@ fn replicas_that_were_away_for_long_get_the_log_that_the_others_have() {
     assert!(shipped >= 10, "{told}");
 }
 
+/// Three seeds of a lasting fault give the controller each role in it.
+#[test]
+fn partitions_are_served_during_any_cut_among_brokers() {
+    passes("isolated", 1, 3);
+    passes("link", 1, 3);
+    passes("one-way", 1, 3);
+    passes("no-outbound", 1, 3);
+    passes("blocked-port", 1, 3);
+}
+
+#[test]
+fn partitions_are_served_while_a_disk_hangs() {
+    passes("hanging-syncs", 1, 3);
+}
+
+#[test]
+fn partitions_are_served_while_a_broker_is_paused() {
+    passes("paused", 1, 3);
+}
+
+#[test]
+fn a_returning_replica_enters_the_isr_only_with_what_was_committed() {
+    passes("returning", 1, 3);
+}
+
+#[test]
+fn replaced_disks_get_their_replicas_and_votes_back() {
+    passes("replaced-disks", 1, 3);
+}
+
+#[test]
+fn a_broker_with_a_full_disk_stays_up_and_restarts() {
+    passes("full-disk", 1, 3);
+}
+
+#[test]
+fn a_broker_outlasts_a_shortage_of_file_descriptors() {
+    passes("out-of-files", 1, 3);
+}
+
 /// A bug that is put back is found by one of the first 200 seeds: by what clients or replicas hold, not
 /// by slowness.
 fn is_found(scenario: &str, bug: &str) {
@@ -190,6 +231,14 @@ fn is_found_by(scenario: &str, bug: &str, signs: &[&str]) {
         let text = text(&output);
         if text.lines().any(|line| signs.iter().any(|sign| line.starts_with(sign))) {
             println!("seed {seed} of {scenario} finds {bug}");
+            if !(first..first + 3).contains(&seed) {
+                // The test runner does not capture this, so a run that passes shows it too.
+                writeln!(
+                    std::io::stderr(),
+                    "to save time in {scenario}, put ({bug:?}, {seed}) in LAST_FOUND_BY"
+                )
+                .expect("stderr is open");
+            }
             return;
         }
     }

@@ -26,8 +26,8 @@ const DEADLINE: Duration = Duration::from_secs(8);
 
 /// A replica of the metadata log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Voter {
-    pub(super) node: i32,
+pub(crate) struct Voter {
+    pub(crate) node: i32,
     directory: Uuid,
 }
 
@@ -38,7 +38,7 @@ impl Voter {
 }
 
 /// Those who vote, and those who only follow the log.
-pub(super) async fn describe(connection: &mut Connection) -> io::Result<(Vec<Voter>, Vec<Voter>)> {
+pub(crate) async fn describe(connection: &mut Connection) -> io::Result<(Vec<Voter>, Vec<Voter>)> {
     let topic = TopicData::default()
         .with_topic_name(TopicName(StrBytes::from_static_str(METADATA)))
         .with_partitions(vec![PartitionData::default()]);

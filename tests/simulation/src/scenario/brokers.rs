@@ -13,6 +13,7 @@ use ottla_broker::{Broker, BrokerOptions, Storage};
 use ottla_config::loader::{self, Sources};
 use turmoil::{Builder, Sim};
 
+use super::lasting::{self, Fault};
 use super::restore::{self, Loss};
 use super::tiers::Lookout;
 use super::{Outcome, Plan, Tally, replicas};
@@ -22,6 +23,7 @@ use crate::client::{Connection, PORT};
 use crate::copying::{CommittedReaderTask, CopierTask};
 use crate::disk::{HostDisk, Survival};
 use crate::faults::{Menu, Nemesis, Node, Rhythm};
+use crate::firewall::Firewall;
 use crate::groups::MemberTask;
 use crate::history::{History, Kind, Op};
 use crate::multi_topic::{Api, MultiTopicReader};
@@ -79,6 +81,8 @@ pub struct Layout {
     pub shares_topics: bool,
     /// The cluster is lost and restored, instead of all other faults.
     pub loss: Option<Loss>,
+    /// One fault lasts, instead of all others.
+    pub lasting: Option<Fault>,
 }
 
 impl Layout {
@@ -101,6 +105,7 @@ impl Layout {
             spares: false,
             shares_topics: false,
             loss: None,
+            lasting: None,
         }
     }
 
@@ -132,7 +137,8 @@ pub(super) struct Machine {
     layout: Layout,
     pub(super) disk: HostDisk,
     skew: WallSkew,
-    halted: Arc<AtomicBool>,
+    pub(super) halted: Arc<AtomicBool>,
+    pub(super) firewall: Firewall,
     history: History,
     seed: u64,
     bucket: Option<Bucket>,
@@ -153,6 +159,7 @@ impl Machine {
             disk: HostDisk::new(random, layout.survival),
             skew: WallSkew::default(),
             halted: Arc::default(),
+            firewall: Firewall::default(),
             history: plan.history.clone(),
             seed: random.next(),
             bucket: bucket.cloned(),
@@ -165,6 +172,9 @@ impl Machine {
 pub fn run(plan: &Plan, layout: Layout) -> Outcome {
     if let Some(loss) = layout.loss {
         return restore::run(plan, layout, loss);
+    }
+    if let Some(fault) = layout.lasting {
+        return lasting::run(plan, layout, fault);
     }
     let mut random = Random::new(plan.seed);
     let mut sim = network(plan, Duration::from_millis(1));
@@ -179,6 +189,7 @@ pub fn run(plan: &Plan, layout: Layout) -> Outcome {
             disk: node.disk.clone(),
             skew: node.skew.clone(),
             halted: Arc::clone(&node.halted),
+            firewall: Firewall::default(),
             history: plan.history.clone(),
             seed: random.next(),
             bucket: bucket.clone(),
@@ -312,7 +323,7 @@ fn partitions(desks: &[Desk]) -> impl Iterator<Item = (&Desk, i32)> {
 }
 
 /// Goes on until every replica holds all that is committed; writes down what each of them holds.
-fn equal(sim: &mut Sim<'_>, desks: &[Desk], disks: &[HostDisk]) -> Vec<Violation> {
+pub(super) fn equal(sim: &mut Sim<'_>, desks: &[Desk], disks: &[HostDisk]) -> Vec<Violation> {
     let mut missing = Vec::new();
     for _ in 0..EQUAL_WITHIN / 200 {
         for _ in 0..200 {
@@ -624,6 +635,7 @@ fn options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error::Error
     let elapsed = turmoil::sim_elapsed().unwrap_or_default();
     let life = u64::try_from(elapsed.as_nanos()).unwrap_or_default();
     let network = match layout.repeats {
+        _ if layout.lasting.is_some() => Turmoil::behind(machine.firewall.clone()),
         Repeats::Never => Turmoil::default(),
         Repeats::Sometimes => Turmoil::repeating(Random::new(machine.seed ^ life)),
     };
@@ -676,7 +688,7 @@ fn of_tiers(machine: &Machine) -> Vec<String> {
 /// Who is to vote on the metadata: for good, or at first.
 fn quorum(&Machine { id, first, layout, .. }: &Machine) -> Vec<String> {
     let voters = first..first + layout.voters();
-    if layout.churn == Churn::ReplicasAndVoters {
+    if layout.churn == Churn::ReplicasAndVoters || layout.lasting.is_some() {
         let all: Vec<String> = voters.map(|id| format!("n{id}:{CONTROLLER_PORT}")).collect();
         let here = format!("PLAINTEXT://n{id}:{PORT},CONTROLLER://n{id}:{CONTROLLER_PORT}");
         vec![

@@ -1,4 +1,4 @@
-//! What replicas hold, read from their disks when all is quiet.
+//! What replicas hold, read from their disks.
 //!
 //! Owns: reading batches out of segment files. Never: asks a broker, or judges.
 
@@ -65,6 +65,26 @@ fn read(desk: &Desk, disk: &HostDisk, partition: i32, committed: i64) -> io::Res
     Ok(held)
 }
 
+/// The offset after a replica's last batch, synced or not; 0 without a log.
+pub(super) fn log_end(desk: &Desk, disk: &HostDisk, partition: i32) -> i64 {
+    let folder = PathBuf::from(format!("/data/{}-{partition}", desk.topic));
+    let read = || {
+        let entries = disk.sim().list(&folder).ok()?;
+        let bases =
+            entries.iter().filter_map(|entry| entry.name.strip_suffix(".log")?.parse().ok());
+        let mut end: i64 = bases.max()?;
+        let file = disk.sim().open(&folder.join(format!("{end:020}.log")), OpenMode::Read).ok()?;
+        let bytes = file.read_bytes_at(0, usize::try_from(file.len().ok()?).ok()?).ok()?;
+        let mut rest = &bytes[..];
+        while let Ok(batch) = Batch::parse(rest) {
+            end = batch.header().next_offset().0;
+            rest = rest.get(batch.bytes().len()..)?;
+        }
+        Some(end)
+    };
+    read().unwrap_or(0)
+}
+
 /// Notes a batch's records as the last ones of their keys.
 fn latest(of: Target<'_>, batch: &Batch<'_>, last: &mut BTreeMap<u64, Held>) -> io::Result<()> {
     const BYTES_MAX: usize = 1 << 20;
@@ -80,11 +100,13 @@ fn latest(of: Target<'_>, batch: &Batch<'_>, last: &mut BTreeMap<u64, Held>) -> 
 
 /// The high watermark that the last reader of the partition saw.
 fn committed(desk: &Desk, partition: i32) -> Option<i64> {
-    desk.history.events().iter().rev().find_map(|event| match &event.op {
-        Op::FinalRead(poll) if poll.partition == partition && *poll.topic == *desk.topic => {
-            Some(poll.high_watermark)
-        }
-        _ => None,
+    desk.history.with_events(|events| {
+        events.iter().rev().find_map(|event| match &event.op {
+            Op::FinalRead(poll) if poll.partition == partition && *poll.topic == *desk.topic => {
+                Some(poll.high_watermark)
+            }
+            _ => None,
+        })
     })
 }
 

@@ -1,0 +1,144 @@
+//! Availability during a fault: C30 and C31.
+//!
+//! - C30: while a bound is in force, no client waits longer than that for a write or a read.
+//! - C31: a replica that its leader has dropped from the ISR is listed again, by any broker, only with all that
+//!   was committed while it was out.
+//!
+//! Owns: these checks. Never: decides whether a majority is healthy; the scenario says so with `Op::Bound`.
+
+use std::collections::BTreeMap;
+
+use super::Findings;
+use crate::history::{Event, Kind, Op, Produce};
+
+const MILLI: u64 = 1_000_000;
+/// How old a broker's view of an ISR may be.
+const PROPAGATION: u64 = 1_000 * MILLI;
+
+pub(super) fn check(events: &[Event], findings: &mut Findings) {
+    progress(events, findings);
+    isr(events, findings);
+}
+
+fn progress(events: &[Event], findings: &mut Findings) {
+    let mut waiting = BTreeMap::new();
+    let mut bound = None;
+    for event in events {
+        let in_force = bound;
+        let mut judge = |(client, topic, partition, access), since: u64, outcome: &str| {
+            let Some((begin, millis)) = in_force else { return };
+            let since = since.max(begin);
+            let waited = event.t.saturating_sub(since) / MILLI;
+            if waited > millis {
+                let what = format!(
+                    "{topic}-{partition}: {client}'s {access:?} from {} ms on {outcome} after {waited} ms; the \
+                     bound is {millis}",
+                    since / MILLI
+                );
+                findings.add("C30", what);
+            }
+        };
+        match &event.op {
+            Op::Progress { topic, partition, access } => {
+                let key = (&event.proc, topic, *partition, *access);
+                if event.kind == Kind::Invoke {
+                    waiting.insert(key, event.t);
+                } else if let Some(since) = waiting.remove(&key) {
+                    judge(key, since, "succeeded");
+                }
+            }
+            Op::Bound { millis } => {
+                waiting.iter().for_each(|(key, since)| judge(*key, *since, "was still waiting"));
+                bound = millis.map(|millis| (event.t, millis));
+            }
+            _ => {}
+        }
+    }
+}
+
+fn isr(events: &[Event], findings: &mut Findings) {
+    let mut committed = BTreeMap::new();
+    // For each replica: when its leader left it out, and the committed end at that time.
+    let mut absences: BTreeMap<_, Vec<(u64, i64)>> = BTreeMap::new();
+    for event in events {
+        match &event.op {
+            Op::Produce(Produce { topic, partition, values, offset: Some(base), .. }) => {
+                let end = committed.entry((topic, *partition)).or_insert(0);
+                *end = base.saturating_add_unsigned(values.len() as u64).max(*end);
+            }
+            // With an empty ISR, an isolated broker only guesses the leader.
+            Op::Isr { topic, partition, node, leader, isr, log_ends } if !isr.is_empty() => {
+                for (replica, end) in log_ends {
+                    let absent = absences.entry((topic, *partition, *replica)).or_default();
+                    if !isr.contains(replica) {
+                        let committed = committed.get(&(topic, *partition)).copied().unwrap_or(0);
+                        absent.extend((node == leader).then_some((event.t, committed)));
+                    } else if let Some((_, needed)) =
+                        absent.iter().rfind(|(at, _)| at + PROPAGATION <= event.t)
+                        && end < needed
+                    {
+                        let what = format!(
+                            "{topic}-{partition}: at {} ms n{node} lists n{replica} in the ISR, whose log ends \
+                             at {end}; {needed} were committed while it was out",
+                            event.t / MILLI
+                        );
+                        findings.add("C31", what);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::Access;
+
+    fn found(mut steps: Vec<(u64, Kind, Op)>) -> usize {
+        steps.sort_by_key(|(second, ..)| *second);
+        let event =
+            |(second, kind, op)| Event { t: second * 1_000 * MILLI, proc: String::new(), kind, op };
+        let mut findings = Findings::default();
+        check(&steps.into_iter().map(event).collect::<Vec<_>>(), &mut findings);
+        findings.found.len()
+    }
+
+    #[test]
+    fn only_the_part_of_a_wait_during_the_fault_counts() {
+        let wait = |from, to| {
+            let op = Op::Progress { topic: "log".to_owned(), partition: 0, access: Access::Write };
+            found(vec![
+                (10, Kind::Info, Op::Bound { millis: Some(5_000) }),
+                (30, Kind::Info, Op::Bound { millis: None }),
+                (from, Kind::Invoke, op.clone()),
+                (to, Kind::Ok, op),
+            ])
+        };
+        assert_eq!([wait(0, 15), wait(12, 17), wait(25, 99)], [0, 0, 0]);
+        assert_eq!([wait(0, 16), wait(12, 18), wait(24, 99)], [1, 1, 1]);
+    }
+
+    #[test]
+    fn a_replica_returns_to_the_isr_only_with_what_was_committed() {
+        let returns = |meanwhile: &[i32], end| {
+            let topic = || "log".to_owned();
+            let view = |node, isr: &[i32]| {
+                let (isr, log_ends) = (isr.to_vec(), vec![(3, end)]);
+                Op::Isr { topic: topic(), partition: 0, node, leader: 1, isr, log_ends }
+            };
+            let (session, values, offset) = (String::new(), vec![7], Some(9));
+            let batch = Produce { topic: topic(), partition: 0, session, seq: 0, values, offset };
+            found(vec![
+                (1, Kind::Ok, Op::Produce(batch)),
+                (2, Kind::Ok, view(1, meanwhile)),
+                (4, Kind::Ok, view(2, &[1, 2, 3])),
+            ])
+        };
+        assert_eq!(returns(&[1, 2], 9), 1);
+        assert_eq!(returns(&[1, 2], 10), 0);
+        assert_eq!(returns(&[1, 2, 3], 9), 0, "a member may lag");
+        assert_eq!(returns(&[], 9), 0, "a guess drops nobody");
+    }
+}

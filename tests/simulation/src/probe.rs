@@ -1,0 +1,152 @@
+//! Clients that measure availability, and are no smarter than Kafka's clients with default settings.
+//!
+//! Owns: how they find a leader and how long they wait. Those of `workload` time out early and ask a random
+//! broker, which hides a broker that misleads its clients. Never: judges (`check::liveness` does).
+
+use std::io::{self, Error, ErrorKind};
+use std::time::Duration;
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::model::{ProducerEpoch, ProducerId};
+
+use crate::client::{self, Connection, Keys, Producer, Target};
+use crate::history::{Access, Kind, Op, Produce};
+use crate::workload::{Desk, poll_of};
+
+/// `retry.backoff.ms`.
+const BACKOFF: Duration = Duration::from_millis(100);
+/// A real machine refuses connections to a dead process at once; a simulated one leaves them waiting.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
+const FETCH_BYTES: i32 = 1 << 20;
+const NOT_IDEMPOTENT: Producer = Producer { id: ProducerId(-1), epoch: ProducerEpoch(-1) };
+
+/// A client of one partition.
+#[derive(Debug)]
+pub(crate) struct Probe {
+    desk: Desk,
+    name: String,
+    partition: i32,
+    request_timeout: Duration,
+    /// The broker that it spoke to last. It gets its metadata there for as long as that broker responds.
+    broker: i32,
+    leader: Option<Connection>,
+}
+
+impl Probe {
+    pub(crate) fn new(
+        desk: &Desk,
+        role: &str,
+        (bootstrap, partition): (i32, i32),
+        request_timeout: Duration,
+    ) -> Self {
+        let name = format!("{role}-via-n{bootstrap}");
+        Self {
+            desk: desk.clone(),
+            name,
+            partition,
+            request_timeout,
+            broker: bootstrap,
+            leader: None,
+        }
+    }
+
+    /// Retries until a batch of so many records is acknowledged; returns its offset.
+    pub(crate) async fn write(&mut self, records: u64) -> i64 {
+        self.record(Kind::Invoke, Access::Write);
+        loop {
+            match self.produce(records).await {
+                Ok(offset) => {
+                    self.record(Kind::Ok, Access::Write);
+                    return offset;
+                }
+                Err(error) => self.back_off(&error).await,
+            }
+        }
+    }
+
+    /// Retries until it has the record at `from`; returns the next offset to read.
+    pub(crate) async fn read(&mut self, from: i64) -> i64 {
+        self.record(Kind::Invoke, Access::Read);
+        loop {
+            match self.fetch(from).await {
+                Ok(next) if next > from => {
+                    self.record(Kind::Ok, Access::Read);
+                    return next;
+                }
+                Ok(_) => {}
+                Err(error) => self.back_off(&error).await,
+            }
+        }
+    }
+
+    /// Each attempt has new values and its own session, because one that failed may still be committed.
+    async fn produce(&mut self, records: u64) -> io::Result<i64> {
+        let mut leader = self.take_leader().await?;
+        let to = Target { topic: &self.desk.topic, partition: self.partition };
+        let values = self.desk.values(records);
+        let batch = client::batch_of(to, &values, Keys::Without, NOT_IDEMPOTENT, -1)?;
+        let (topic, session) = (to.topic.to_owned(), values[0].to_string());
+        let sent =
+            Produce { topic, partition: to.partition, session, seq: 0, values, offset: None };
+        self.desk.history.record(&self.name, Kind::Invoke, Op::Produce(sent.clone()));
+        leader.send_batch(to, batch).await?;
+        let (code, offset) = leader.receive_ack(self.request_timeout).await?;
+        succeeded(code)?;
+        let acknowledged = Produce { offset: Some(offset), ..sent };
+        self.desk.history.record(&self.name, Kind::Ok, Op::Produce(acknowledged));
+        self.leader = Some(leader);
+        Ok(offset)
+    }
+
+    async fn fetch(&mut self, from: i64) -> io::Result<i64> {
+        let mut leader = self.take_leader().await?;
+        let of = Target { topic: &self.desk.topic, partition: self.partition };
+        let fetched = leader.fetch(of, from, FETCH_BYTES).await?;
+        succeeded(fetched.error)?;
+        let poll = poll_of(&self.desk, self.partition, self.broker, (from, &fetched));
+        self.desk.history.record(&self.name, Kind::Ok, Op::Poll(poll));
+        self.leader = Some(leader);
+        Ok(fetched.next)
+    }
+
+    /// The connection of the last success, or a new one.
+    async fn take_leader(&mut self) -> io::Result<Connection> {
+        if let Some(leader) = self.leader.take() {
+            return Ok(leader);
+        }
+        let metadata = self.connect().await?.metadata(&self.desk.topic).await?;
+        let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+        let leader = partitions
+            .find(|partition| partition.partition_index == self.partition)
+            .map(|partition| partition.leader_id)
+            .filter(|leader| metadata.brokers.iter().any(|broker| broker.node_id == *leader));
+        self.broker = leader.ok_or_else(|| Error::other("no leader with an address"))?.0;
+        self.connect().await
+    }
+
+    async fn connect(&self) -> io::Result<Connection> {
+        let mut connection = Connection::open(&Desk::host(self.broker), CONNECT_TIMEOUT).await?;
+        connection.request_timeout = Some(self.request_timeout);
+        Ok(connection)
+    }
+
+    /// Errors in a response have the kind `Other`. Only those of the network make it try another broker.
+    async fn back_off(&mut self, error: &Error) {
+        let (name, partition, broker) = (&self.name, self.partition, self.broker);
+        tracing::info!(name, partition, broker, %error, "the client retries");
+        if error.kind() != ErrorKind::Other {
+            let next = self.desk.nodes.iter().find(|node| **node > broker);
+            self.broker = *next.unwrap_or(&self.desk.nodes[0]);
+        }
+        tokio::time::sleep(BACKOFF).await;
+    }
+
+    fn record(&self, kind: Kind, access: Access) {
+        let (topic, partition) = (self.desk.topic.to_string(), self.partition);
+        self.desk.history.record(&self.name, kind, Op::Progress { topic, partition, access });
+    }
+}
+
+fn succeeded(code: ErrorCode) -> io::Result<()> {
+    if code == ErrorCode::None { Ok(()) } else { Err(Error::other(format!("{code:?}"))) }
+}
