@@ -136,6 +136,11 @@ impl Left {
     pub fn flush(self) {
         drop(self);
     }
+
+    /// Leaves it to the flush thread.
+    pub fn hand_off(mut self) {
+        self.may_wait = false;
+    }
 }
 
 impl Drop for Left {
@@ -237,6 +242,33 @@ impl FlushCoordinator {
         match &self.mode {
             Mode::Inline(runner) | Mode::Manual(runner) => runner.run(),
             Mode::Thread(shared) => shared.flush_here(),
+        }
+    }
+
+    /// The number of the batch that logs wait for, if flushes are manual. A simulated sync hangs by not
+    /// being run, so it is never seen in flight.
+    #[must_use]
+    pub fn owed_batch(&self) -> Option<u64> {
+        let Mode::Manual(runner) = &self.mode else { return None };
+        runner.owed_batch()
+    }
+
+    /// Has the flush thread take over flushes that were left to callers.
+    pub fn wake(&self) {
+        if let Mode::Thread(shared) = &self.mode {
+            shared.flush_left(false);
+        }
+    }
+
+    /// Whether both are clones of one coordinator.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        match (&self.mode, &other.mode) {
+            (Mode::Thread(a), Mode::Thread(b)) => Arc::ptr_eq(a, b),
+            (Mode::Inline(a), Mode::Inline(b)) | (Mode::Manual(a), Mode::Manual(b)) => {
+                Arc::ptr_eq(a, b)
+            }
+            _ => false,
         }
     }
 

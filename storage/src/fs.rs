@@ -37,6 +37,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::activity::DiskActivity;
 use crate::flush::FlushCoordinator;
 
 pub use memory::MemoryFileSystem;
@@ -119,6 +120,10 @@ pub trait FileSystem: Send + Sync + fmt::Debug {
     /// A coordinator of this file system's own for the disk that holds `path`, for simulations,
     /// which have no threads. `None`: logs are flushed by a thread per disk.
     fn flusher(&self, _path: &Path) -> Option<FlushCoordinator> {
+        None
+    }
+    /// The operations in flight on the log directory that holds `path`, if they are counted.
+    fn activity(&self, _path: &Path) -> Option<Arc<DiskActivity>> {
         None
     }
     /// A text that is another one after the machine was off or restarted; `None` where that cannot

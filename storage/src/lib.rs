@@ -3,6 +3,7 @@
 //! Owns: segments, indexes, producer state, recovery, retention, compaction, flushing.
 //! Never: knows replication, topics of a cluster, a runtime, a socket, or asks the time.
 
+pub mod activity;
 pub mod checkpoint;
 pub mod cleaner;
 mod error;

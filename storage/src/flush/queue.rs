@@ -19,6 +19,7 @@ use crate::fs::FileSystem;
 pub struct FlushQueue {
     waiting: Vec<Arc<dyn FlushTarget>>,
     running: bool,
+    finished: u64,
 }
 
 impl FlushQueue {
@@ -41,6 +42,7 @@ impl FlushQueue {
     pub fn finish(&mut self) {
         debug_assert!(self.running, "a batch that was never taken cannot be done");
         self.running = false;
+        self.finished += 1;
     }
 
     #[must_use]
@@ -74,6 +76,11 @@ impl Runner {
 
     pub(super) fn waiting(&self) -> usize {
         self.queue.lock().waiting()
+    }
+
+    pub(super) fn owed_batch(&self) -> Option<u64> {
+        let queue = self.queue.lock();
+        (queue.running || queue.waiting() > 0).then_some(queue.finished)
     }
 
     /// Runs batches until nothing waits. A caller that finds a batch out returns at once: whoever

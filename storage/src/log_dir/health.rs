@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use super::boot;
 use super::space::SpaceGuard;
 use crate::fs::{FileSystem, is_out_of_descriptors};
+use crate::activity::DiskActivity;
 
 /// The health of one log directory, shared by everything that works in it. A look at it is one
 /// load.
@@ -21,23 +22,32 @@ pub struct DirHealth {
     /// Where a failed sync is noted.
     fs: Option<Arc<dyn FileSystem>>,
     space: SpaceGuard,
+    activity: Arc<DiskActivity>,
 }
 
 impl DirHealth {
     /// A directory that works.
     #[must_use]
-    pub const fn new(path: PathBuf) -> Self {
-        Self { path, offline: OnceLock::new(), fs: None, space: SpaceGuard::new(None) }
+    pub fn new(path: PathBuf) -> Self {
+        let (space, activity) = (SpaceGuard::new(None), Arc::default());
+        Self { path, offline: OnceLock::new(), fs: None, space, activity }
     }
 
     pub(super) fn noting(path: PathBuf, fs: Arc<dyn FileSystem>) -> Self {
         let space = SpaceGuard::new(Some((Arc::clone(&fs), path.clone())));
-        Self { path, offline: OnceLock::new(), fs: Some(fs), space }
+        let activity = fs.activity(&path).unwrap_or_default();
+        Self { path, offline: OnceLock::new(), fs: Some(fs), space, activity }
     }
 
     /// The free space of its disk.
     pub const fn space(&self) -> &SpaceGuard {
         &self.space
+    }
+
+    /// Whether the directory responds in time.
+    #[must_use]
+    pub const fn activity(&self) -> &Arc<DiskActivity> {
+        &self.activity
     }
 
     /// As [`Self::go_offline`], after a sync that failed: of what it was to cover any block may be
