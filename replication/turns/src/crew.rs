@@ -25,9 +25,13 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::coop::has_budget_remaining;
 
+use crate::movable;
 use crate::turn::{self, Work};
 
 type Running = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// Says whether a crew must not run now. If so, it wakes the waker when that may have changed.
+pub type Pause = Box<dyn Fn(&Waker) -> bool + Send + Sync>;
 
 /// Steps of its members that a thread takes at once; more are left to the crew's home.
 const STEPS_MAX: usize = 512;
@@ -41,6 +45,7 @@ thread_local! {
 pub struct Crew {
     /// Where its home is made; none for the crew of a task that is its home.
     runtime: Option<Handle>,
+    pause: Option<Pause>,
     state: Mutex<State>,
 }
 
@@ -151,12 +156,12 @@ where
     F: Future<Output: Send + 'static> + Send + 'static,
 {
     let (tell, mut told) = oneshot::channel();
-    let crew = Arc::new(Crew { runtime: None, state: Mutex::default() });
+    let crew = Arc::new(Crew { runtime: None, pause: None, state: Mutex::default() });
     crew.add(Box::pin(async move {
         // Whose thread it was has nothing to do with its end.
         let _gone = tell.send(AssertUnwindSafe(task).catch_unwind().await);
     }));
-    crew.at_home().await;
+    movable::with_turns(crew.at_home()).await;
     match told.try_recv() {
         Ok(Ok(done)) => done,
         Ok(Err(panic)) => std::panic::resume_unwind(panic),
@@ -168,7 +173,12 @@ where
 impl Crew {
     /// A crew that makes itself a home on `runtime` while it has members.
     pub fn new(runtime: Handle) -> Arc<Self> {
-        Arc::new(Self { runtime: Some(runtime), state: Mutex::default() })
+        Arc::new(Self { runtime: Some(runtime), pause: None, state: Mutex::default() })
+    }
+
+    /// As [`Self::new`], for a crew that does not run while `pause` says so.
+    pub fn pausable(runtime: Handle, pause: Pause) -> Arc<Self> {
+        Arc::new(Self { runtime: Some(runtime), pause: Some(pause), state: Mutex::default() })
     }
 
     pub fn spawn<F>(self: &Arc<Self>, task: F) -> Joined<F::Output>
@@ -195,7 +205,7 @@ impl Crew {
         let homeless = !std::mem::replace(&mut state.has_home, true);
         drop(state);
         if homeless && let Some(runtime) = &self.runtime {
-            drop(runtime.spawn(Arc::clone(self).at_home()));
+            drop(runtime.spawn(movable::with_turns(Arc::clone(self).at_home())));
         }
         self.call(member);
     }
@@ -227,7 +237,11 @@ impl Crew {
             {
                 let mut state = crew.state.lock();
                 if !state.home.as_ref().is_some_and(|home| home.will_wake(cx.waker())) {
-                    state.home = Some(cx.waker().clone());
+                    let State { home, called, members, .. } = &mut *state;
+                    // The crew has moved: a blocked worker may hold wake-ups that tokio deferred.
+                    if home.replace(cx.waker().clone()).is_some() {
+                        called.extend(members.keys());
+                    }
                 }
             }
             turn::taken(|| crew.run());
@@ -246,7 +260,10 @@ impl Crew {
     /// Runs all who are called, unless another thread does.
     fn run(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        if std::mem::replace(&mut state.runs, true) {
+        let pause = self.pause.as_ref().zip(state.home.as_ref());
+        if pause.is_some_and(|(pause, home)| pause(home))
+            || std::mem::replace(&mut state.runs, true)
+        {
             return;
         }
         // What the crew of a connection asks a group to do must not end with the connection.

@@ -4,5 +4,8 @@
 //! a peer or a partition.
 
 pub mod crew;
+pub mod lock;
+pub mod movable;
 pub mod turn;
 pub mod wait;
+pub mod workers;

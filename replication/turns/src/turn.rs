@@ -90,6 +90,14 @@ pub fn flush_last(left: Left) {
     }
 }
 
+/// Gives other threads the work that this turn has gathered, because this thread is about to block.
+pub(crate) fn hand_off() {
+    let gathered = TURN.with_borrow_mut(|turn| turn.as_mut().map(std::mem::take));
+    let Some(Turn { works, flushes }) = gathered else { return };
+    works.into_iter().for_each(Work::go_home);
+    flushes.into_iter().for_each(Left::hand_off);
+}
+
 /// The end of a turn, also of one that panicked.
 struct End;
 

@@ -1,0 +1,256 @@
+//! Keeps a broker's runtime responsive while some of its threads block or compute.
+//!
+//! Owns: the runtime's size, its watchdog thread, and how a thread leaves the runtime for a long step.
+//! Never: judges a disk. On any other runtime, such as a simulation's, every step here runs in place.
+//!
+//! Workers read and write files themselves, because a change of thread costs more than the page cache does.
+//!
+//! Invariant: at least one worker is outside all file operations.
+
+use std::cell::{Cell, OnceCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use ottla_storage::activity::InFlight;
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::movable::{self, Registry};
+use crate::turn;
+
+/// The watchdog's interval while a worker is awake, and while all sleep.
+const CHECK_BUSY: Duration = Duration::from_millis(25);
+const CHECK_IDLE: Duration = Duration::from_millis(250);
+/// Futures move once a file operation has outlasted this many checks: well before peers suspect the node.
+const MOVE_AFTER_CHECKS: u32 = 8;
+/// No worker enters a file operation for this long afterwards, which bounds how often futures move.
+const CAUTION: Duration = Duration::from_secs(5);
+/// Threads start on demand. Each connection may block one until a hang is detected, and the replacement of
+/// a worker comes from the same pool.
+const THREADS_MAX: usize = 16_384;
+
+thread_local! {
+    static WORKERS: OnceCell<Arc<Workers>> = const { OnceCell::new() };
+    /// This thread is known to hold no worker.
+    static OUTSIDE: Cell<bool> = const { Cell::new(false) };
+}
+
+struct Workers {
+    cores: usize,
+    /// File operations on workers.
+    inline: InFlight,
+    /// A worker is blocked in one, or was a moment ago.
+    cautious: AtomicBool,
+    /// Threads in [`blocking`].
+    blocked: AtomicUsize,
+    movables: Arc<Registry>,
+    computations: Arc<Semaphore>,
+    computations_by_key: Mutex<BTreeMap<u128, Weak<Semaphore>>>,
+}
+
+/// Builds a runtime for brokers on `cores` cores. Its watchdog ends with it.
+///
+/// # Errors
+/// The system gives no thread.
+pub fn runtime(cores: usize) -> io::Result<Runtime> {
+    let workers = Arc::new(Workers {
+        cores,
+        inline: InFlight::default(),
+        cautious: AtomicBool::new(false),
+        blocked: AtomicUsize::new(0),
+        movables: Arc::default(),
+        computations: Arc::new(Semaphore::new(cores * 2)),
+        computations_by_key: Mutex::default(),
+    });
+    let shared = Arc::clone(&workers);
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(cores + cores.div_ceil(4))
+        .max_blocking_threads(THREADS_MAX)
+        .thread_name("ottla")
+        .on_thread_start(move || {
+            WORKERS.with(|cell| cell.get_or_init(|| Arc::clone(&shared)).movables.enter());
+        })
+        .enable_all()
+        .build()?;
+    let ((alive, ended), handle) = (mpsc::channel(), runtime.handle().clone());
+    runtime.spawn(async move {
+        let _alive = alive;
+        std::future::pending::<()>().await;
+    });
+    let thread = std::thread::Builder::new().name("ottla-watchdog".to_owned());
+    thread.spawn(move || workers.watch(&handle, &ended))?;
+    Ok(runtime)
+}
+
+impl Workers {
+    fn watch(&self, runtime: &Handle, ended: &mpsc::Receiver<()>) {
+        let metrics = runtime.metrics();
+        let mut parks = vec![0; metrics.num_workers()];
+        let (mut interval, mut overdue, mut cautious_until) = (CHECK_IDLE, 0_u32, Instant::now());
+        while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+            let (mut is_awake, mut stays_awake) = (false, false);
+            for (worker, before) in parks.iter_mut().enumerate() {
+                // Even while the worker is awake.
+                let count = metrics.worker_park_unpark_count(worker);
+                is_awake |= count.is_multiple_of(2);
+                stays_awake |= std::mem::replace(before, count) == count && count.is_multiple_of(2);
+            }
+            if stays_awake {
+                // That worker may have polled sockets and timers last. One that wakes takes them over.
+                drop(runtime.spawn(async {}));
+            }
+            overdue = if self.inline.sample() { overdue.saturating_add(1) } else { 0 };
+            let now = Instant::now();
+            if overdue >= MOVE_AFTER_CHECKS {
+                cautious_until = now + CAUTION;
+            }
+            let is_cautious = overdue >= MOVE_AFTER_CHECKS / 2 || now < cautious_until;
+            self.cautious.store(is_cautious, Ordering::Relaxed);
+            if overdue == MOVE_AFTER_CHECKS {
+                self.movables.move_all(runtime);
+            }
+            interval = if is_awake || self.inline.count() > 0 { CHECK_BUSY } else { CHECK_IDLE };
+        }
+    }
+}
+
+/// Runs a file operation, on the worker unless it `may_block` or the runtime cannot spare the worker.
+pub fn file_operation<T>(may_block: bool, operation: impl FnOnce() -> T) -> T {
+    WORKERS.with(|workers| {
+        let Some(workers) = workers.get().filter(|_| !OUTSIDE.get()) else { return operation() };
+        if !may_block && !workers.cautious.load(Ordering::Relaxed) {
+            let _counted = workers.inline.begin();
+            if workers.inline.count() <= workers.cores {
+                return operation();
+            }
+        }
+        blocking(operation)
+    })
+}
+
+/// Runs a long step on this thread, after handing its worker and its turn to other threads. Only the
+/// calling future waits.
+#[cold]
+pub fn blocking<T>(step: impl FnOnce() -> T) -> T {
+    let Some(workers) = current().filter(|_| !OUTSIDE.get()) else { return step() };
+    workers.blocked.fetch_add(1, Ordering::Relaxed);
+    let _counted = OnDrop(|| {
+        workers.blocked.fetch_sub(1, Ordering::Relaxed);
+    });
+    turn::hand_off();
+    movable::move_current();
+    tokio::task::block_in_place(|| outside(step))
+}
+
+/// As [`blocking`], for a step that waits for no disk.
+pub fn computing<T>(step: impl FnOnce() -> T) -> T {
+    blocking(|| {
+        movable::set_computing(true);
+        let _reset = OnDrop(|| movable::set_computing(false));
+        step()
+    })
+}
+
+/// Runs `step` on a thread that holds no worker, such as one of `spawn_blocking`.
+pub fn outside<T>(step: impl FnOnce() -> T) -> T {
+    let before = OUTSIDE.replace(true);
+    let _reset = OnDrop(|| OUTSIDE.set(before));
+    step()
+}
+
+/// How many threads are in [`blocking`].
+#[must_use]
+pub fn blocked_threads() -> usize {
+    WORKERS.with(|workers| workers.get().map_or(0, |it| it.blocked.load(Ordering::Relaxed)))
+}
+
+/// Waits for the right to an expensive computation, which bounds their threads and memory. One `key` gets
+/// half of the permits at most, so its backlog delays no other. `None` on other runtimes.
+pub async fn computation_permit(key: u128) -> Option<[OwnedSemaphorePermit; 2]> {
+    let workers = current()?;
+    let of_key = {
+        let mut by_key = workers.computations_by_key.lock();
+        by_key.retain(|_, permits| permits.strong_count() > 0);
+        let known = by_key.get(&key).and_then(Weak::upgrade);
+        let permits = known.unwrap_or_else(|| Arc::new(Semaphore::new(workers.cores)));
+        by_key.insert(key, Arc::downgrade(&permits));
+        permits
+    };
+    let first = of_key.acquire_owned().await.ok()?;
+    Some([first, Arc::clone(&workers.computations).acquire_owned().await.ok()?])
+}
+
+fn current() -> Option<Arc<Workers>> {
+    WORKERS.with(|workers| workers.get().cloned())
+}
+
+struct OnDrop<F: FnMut()>(F);
+
+impl<F: FnMut()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        (self.0)();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::crew::Crew;
+
+    /// Only a failing test waits this long.
+    const LIMIT: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn more_blocked_steps_than_workers_all_begin() {
+        let runtime = runtime(2).unwrap();
+        let (disk, (entered, entries)) = (Arc::new(Mutex::new(())), mpsc::channel());
+        let _hanging = disk.lock();
+        for index in 0..16 {
+            let (disk, entered) = (Arc::clone(&disk), entered.clone());
+            let step = move || drop((entered.send(()), disk.lock()));
+            runtime.spawn(async move {
+                if index < 8 { file_operation(false, step) } else { computing(step) }
+            });
+        }
+        (0..16).for_each(|_| entries.recv_timeout(LIMIT).unwrap());
+    }
+
+    #[test]
+    fn futures_that_a_blocked_worker_holds_go_on() {
+        let runtime = runtime(1).unwrap();
+        let ((done, finished), (_disk, hanging)) = (mpsc::channel(), mpsc::channel::<()>());
+        let ((wake_last, last), (wake_host, host)) = (oneshot::channel(), oneshot::channel());
+        let last_done = done.clone();
+        runtime.spawn(movable::movable(async move {
+            last_done.send(()).unwrap();
+            last_done.send(last.await.unwrap()).unwrap();
+        }));
+        finished.recv_timeout(LIMIT).unwrap();
+        runtime.spawn(movable::with_turns(async move {
+            drop(Crew::new(Handle::current()).spawn(async move {
+                wake_host.send(()).unwrap();
+                wake_last.send(()).unwrap();
+                file_operation(false, || hanging.recv().is_ok())
+            }));
+            done.send(host.await.unwrap()).unwrap();
+        }));
+        (0..2).for_each(|_| finished.recv_timeout(LIMIT).unwrap());
+    }
+
+    #[test]
+    fn one_key_cannot_take_all_computation_permits() {
+        let runtime = runtime(1).unwrap();
+        let granted = runtime.spawn(async {
+            [1, 1, 2, 3].map(|key| computation_permit(key).now_or_never()).map(|it| it.is_some())
+        });
+        assert_eq!(runtime.block_on(granted).unwrap(), [true, false, true, false]);
+    }
+}
