@@ -42,4 +42,5 @@ use ottla_net as net;
 use ottla_platform as platform;
 pub use ottla_platform::stream::{ByteStream, Stream};
 pub use ottla_platform::{clock, host, live_config};
+pub use ottla_replication::workers::runtime;
 pub use wiring::{Broker, BrokerOptions, StartError, Storage, check};

@@ -18,6 +18,7 @@ mod window;
 use std::time::Duration;
 
 use ottla_protocol::model::MonoTime;
+use ottla_storage::activity::Condition;
 use ottla_storage::fs::DiskSpace;
 use tokio::runtime::RuntimeMetrics;
 
@@ -139,6 +140,16 @@ fn encode_disks(out: &mut Exposition, services: &Services) {
         levels.series(&Labels::of(&[("directory", &path.display())]), level as u8);
     }
     let directories = services.replicas.directories();
+    for (name, help, condition) in [
+        ("slow", "1 while a log directory is very slow or hangs", Condition::Slow),
+        ("hanging", "1 while an operation on a log directory does not return", Condition::Hanging),
+    ] {
+        let mut family = out.family(&format!("ottla_log_directory_{name}"), Kind::Gauge, help);
+        for directory in &directories {
+            let labels = Labels::of(&[("directory", &directory.path.display())]);
+            family.series(&labels, u8::from(directory.condition >= condition));
+        }
+    }
     for (of, help, value) in [
         ("total", "Size of a log directory's disk", (|space| space.total) as fn(&DiskSpace) -> u64),
         ("usable", "What is free of it for logs", |space| space.available),

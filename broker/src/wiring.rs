@@ -29,6 +29,7 @@ use ottla_faults::Faults;
 use ottla_gate::Machine;
 use ottla_objects::{ObjectStore, StoreError};
 use ottla_protocol::model::NodeId;
+use ottla_replication::movable::movable;
 use ottla_replication::replicas::OpenError;
 use ottla_storage::fs::FileSystem;
 use ottla_storage::fs::memory::MemoryFileSystem;
@@ -263,7 +264,7 @@ impl Broker {
         let http = socket.as_ref().and_then(|socket| socket.local_addr().ok());
         if let Some(socket) = socket {
             let door = (Arc::clone(&startup), http::Door::of(&access, &configuration.broker));
-            tasks.spawn(http::serve(socket, door, Arc::clone(&clock), stopping.clone()));
+            tasks.spawn(movable(http::serve(socket, door, Arc::clone(&clock), stopping.clone())));
         }
         let addresses = listeners.iter().map(BoundListener::named).collect();
         let endpoints = endpoints(&configuration.broker, &listeners, gateways);
@@ -362,14 +363,16 @@ impl Broker {
         services.transactions.runtime().start().await;
         services.shares.runtime().start().await;
         for bound in ports {
-            tasks.spawn(listener::serve(bound, Arc::clone(services), stopped.clone()));
+            tasks.spawn(movable(listener::serve(bound, Arc::clone(services), stopped.clone())));
         }
-        tasks.spawn(Arc::clone(services.groups.runtime()).run_timers(stopped.clone()));
-        tasks.spawn(Arc::clone(services.transactions.runtime()).run_timers(stopped.clone()));
-        tasks.spawn(Arc::clone(services.shares.runtime()).run_timers(stopped.clone()));
+        tasks.spawn(movable(Arc::clone(services.groups.runtime()).run_timers(stopped.clone())));
+        tasks.spawn(movable(
+            Arc::clone(services.transactions.runtime()).run_timers(stopped.clone()),
+        ));
+        tasks.spawn(movable(Arc::clone(services.shares.runtime()).run_timers(stopped.clone())));
         tasks.spawn(Arc::clone(&services.shares).prune(stopped.clone()));
-        tasks.spawn(Arc::clone(&services.sharing).run(stopped.clone()));
-        tasks.spawn(floors.markers().run(stopped.clone()));
+        tasks.spawn(movable(Arc::clone(&services.sharing).run(stopped.clone())));
+        tasks.spawn(movable(floors.markers().run(stopped.clone())));
         tasks.spawn(floors.ended_tokens().run(stopped.clone()));
         if let (Some(served), Some(backup)) = (&services.second_tier.served, &services.backup) {
             served.tiering.set_gone_topics(Arc::new(floors.gone_tiers(backup)));
@@ -386,7 +389,7 @@ impl Broker {
         let directories = Arc::new(floors.replica_directories());
         tasks.spawn(floors.log_dir_moves(&directories).run(stopped.clone()));
         tasks.spawn(directories.run(stopped.clone()));
-        tasks.spawn(floors.directory_failures().run(halt, early));
+        tasks.spawn(movable(floors.directory_failures().run(halt, early)));
         self.halted = halted;
         self.log_start();
         self

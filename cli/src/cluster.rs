@@ -10,6 +10,7 @@ mod replication;
 mod resilience;
 mod restore;
 mod secret;
+mod stalls;
 
 use std::collections::BTreeSet;
 
@@ -193,6 +194,7 @@ async fn health(context: &Context) -> Result<Report, Failure> {
             found.push(Finding::error(subject, format!("cannot be reached: {error}")));
         }
     }
+    found.extend(stalls::findings(&client, &view).await);
     for (broker, status) in store_status::of_brokers(&client, &view).await {
         found.extend(status.problem().map(|problem| Finding {
             severity: if problem.is_error { "error" } else { "warning" },

@@ -151,13 +151,8 @@ fn serve_until_stopped(
 ) -> Result<Exit, Vec<Failure>> {
     log_notes(&configured, mode);
     lifetime::raise_file_limit();
-    // Where there is one core, too, another thread serves clients while a disk keeps the first.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(cores.max(2))
-        .thread_name("ottla")
-        .enable_all()
-        .build()
+    let runtime = ottla_broker::runtime(cores)
         .map_err(|error| vec![Failure::new("RUNTIME", error.to_string(), Exit::ItemFailed)])?;
     runtime.block_on(async {
         let parent = common.exit_with_parent.then(lifetime::Parent::current);

@@ -31,6 +31,11 @@ groups:
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         labels: {severity: page}
         annotations: {summary: "A log directory of {{ $labels.instance }} is out of use: its log says why"}
+      - alert: OttlaLogDirectorySlow
+        expr: ottla_log_directory_slow > 0
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "{{ $labels.directory }} of {{ $labels.instance }} hangs or is very slow: check its disk"}
       - alert: OttlaDiskNearlyFull
         expr: |
           ottla_log_directory_usable_bytes / ottla_log_directory_total_bytes < 0.1

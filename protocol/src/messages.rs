@@ -7,6 +7,7 @@ mod add_raft_voter;
 mod api_versions;
 mod delete_groups;
 mod describe_log_dirs;
+mod directory_stall;
 mod flexible;
 mod list_offsets;
 mod offset_commit;
@@ -33,6 +34,7 @@ pub use self::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse, Deleted
 pub use self::describe_log_dirs::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
 };
+pub use self::directory_stall::DirectoryStall;
 pub use self::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
 pub use self::offset_commit::OffsetCommitRequest;
 pub use self::offset_fetch::OffsetFetchRequest;

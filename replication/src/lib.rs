@@ -15,4 +15,4 @@ pub mod raft;
 pub mod replicas;
 
 pub use ottla_leaders::{driver, leadership, liveness};
-pub use ottla_turns::{turn, wait};
+pub use ottla_turns::{lock, movable, turn, wait, workers};

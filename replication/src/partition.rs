@@ -18,6 +18,7 @@ pub(crate) mod relocation;
 pub mod remote;
 pub mod returns;
 mod space;
+mod stall;
 mod submission;
 mod watches;
 
@@ -34,7 +35,8 @@ use ottla_storage::{
     AbortedTxn, AppendError, AppendInfo, AppendOrigin, CloseStep, LeaderAppend, LeaderBatch,
     LogError, LogHealth, LogRead, LogSettings, LogSlice, MinOneBatch, PartitionLog, ReadError,
 };
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use ottla_turns::lock::{Mutex, MutexGuard};
+use parking_lot::RwLock;
 
 pub use remote::{RemoteMark, RemoteMarkError, RemoteRange, RemoteSource, UploadLag};
 pub use submission::{Outcome, Submission, Until};
@@ -115,6 +117,8 @@ pub enum PartitionError {
          restarted"
     )]
     Offline(TopicPartition),
+    #[error("{0} is unavailable until the disk of its log directory responds again")]
+    Suspended(TopicPartition),
     /// `NOT_LEADER_OR_FOLLOWER` (6).
     #[error("this broker does not lead {0}")]
     NotLeader(TopicPartition),
@@ -160,8 +164,6 @@ struct State {
     /// The same, by batch.
     submissions: VecDeque<(Offset, Arc<Submission>)>,
     rule: Rule,
-    /// Who leads, as far as is known here.
-    leader: Option<NodeId>,
     watches: Watches,
     /// What the replicas know of the second tier.
     remote: Option<RemoteMark>,
@@ -173,6 +175,9 @@ pub struct Partition {
     topic_id: Uuid,
     node: NodeId,
     state: Mutex<State>,
+    /// Who leads, as far as is known here. Outside `state`, which a hanging disk may keep locked.
+    leader: Mutex<Option<NodeId>>,
+    stall: stall::Stall,
     /// The mark of the second tier that was saved last, where there is one replica. Held while its file is
     /// replaced or the log moves; taken before `state`.
     marking: Mutex<remote::SavedMark>,
@@ -262,10 +267,11 @@ impl Partition {
                 acks: VecDeque::new(),
                 submissions: VecDeque::new(),
                 rule,
-                leader,
                 watches: Watches::default(),
                 remote: None,
             }),
+            leader: Mutex::new(leader),
+            stall: stall::Stall::default(),
             marking: Mutex::default(),
             flush_is_free: parts.flush_is_free || KnownBug::AckBeforeFsync.is_back(),
             offline: AtomicBool::new(false),
@@ -292,7 +298,7 @@ impl Partition {
     /// The node that leads this partition, if one does and this one knows.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.state.lock().leader
+        *self.leader.lock()
     }
 
     /// This node leads: it may append, and its high watermark is the partition's.
@@ -309,7 +315,7 @@ impl Partition {
     /// Other nodes have replicas of this partition, too.
     #[must_use]
     pub fn is_replicated(&self) -> bool {
-        !matches!(self.state.lock().rule, Rule::Solo)
+        self.group.read().is_some() || !matches!(self.state.lock().rule, Rule::Solo)
     }
 
     /// Without the lock; may be a moment old.
@@ -374,7 +380,7 @@ impl Partition {
         now: Now,
         wait: Option<&Arc<Countdown>>,
     ) -> Result<(Appended, Option<FlushRequest>), PartitionError> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_unless_suspended()?;
         self.check_writable(&state)?;
         self.check_solo(&state)?;
         let epoch = state.epoch;
@@ -551,7 +557,7 @@ impl Partition {
     /// # Errors
     /// `FencedEpoch` when the client is behind, `UnknownEpoch` when we are.
     pub fn check_epoch(&self, asked: LeaderEpoch) -> Result<(), PartitionError> {
-        let current = self.state.lock().epoch;
+        let current = self.lock_unless_suspended()?.epoch;
         match asked {
             LeaderEpoch::NONE => Ok(()),
             asked if asked < current => Err(PartitionError::FencedEpoch { asked, current }),

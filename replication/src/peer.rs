@@ -16,6 +16,7 @@
 //! call ends: with an answer, at its deadline, or with its connection.
 
 mod appends;
+mod backlog;
 mod calls;
 mod connect;
 pub mod control;
@@ -137,7 +138,7 @@ impl Peers {
         }));
         let links = Arc::new(Links::new(Arc::clone(&shared), runtime.clone()));
         let driving = Driving::new(Arc::clone(&links), parts.starter);
-        let task = runtime.spawn(driving.run());
+        let task = runtime.spawn(ottla_turns::movable::movable(driving.run()));
         let peers = Arc::new(Self {
             shared,
             runtime,

@@ -24,6 +24,7 @@ mod rpc;
 mod runtime;
 mod snapshot;
 pub(crate) mod space;
+mod stall;
 mod state_machine;
 pub mod succession;
 #[cfg(test)]

@@ -8,9 +8,11 @@
 mod compaction;
 mod directories;
 mod failures;
+mod monitored;
 mod moves;
 mod opened;
 mod space;
+mod stalls;
 mod upkeep;
 
 use std::collections::BTreeMap;
@@ -22,6 +24,7 @@ use ottla_config::topic::Durability;
 use ottla_protocol::model::{
     LeaderEpoch, NodeId, Now, Offset, TopicPartition, Uuid, kafka_uuid_text,
 };
+use ottla_storage::activity::Condition;
 use ottla_storage::flush::FlushOptions;
 use ottla_storage::fs::FileSystem;
 use ottla_storage::log_dir::{FolderName, FolderStage, LogDirError};
@@ -36,6 +39,7 @@ pub use self::failures::FailedDirectory;
 use self::moves::Moves;
 pub use self::moves::{AlterDirectoryError, FutureReplica, MoveStep};
 use self::opened::Opened;
+pub use self::stalls::StallMonitor;
 use crate::partition::remote::{RemoteMark, known_mark};
 use crate::partition::{Copies, Partition, PartitionParts};
 use crate::raft::journal::{GroupFate, Journal, JournalError};
@@ -130,6 +134,7 @@ pub struct DirectoryReport {
     pub id: Uuid,
     /// Why it is out of use.
     pub offline: Option<String>,
+    pub condition: Condition,
     pub space: Option<ottla_storage::fs::DiskSpace>,
     pub partitions: Vec<Arc<Partition>>,
     /// Replicas that are being moved here.
@@ -176,6 +181,7 @@ impl Replicas {
         flush: FlushOptions,
         new_id: impl FnMut() -> Uuid,
     ) -> Result<Self, OpenError> {
+        let fs = monitored::monitored(fs, paths);
         let directories = Directories::open(&fs, identity, paths, flush, new_id)?;
         let node = identity.node;
         let resources = LogResources::new(OPEN_FILES_MAX, TAIL_BYTES_MAX);
@@ -556,7 +562,8 @@ impl Replicas {
     /// What DescribeLogDirs answers.
     #[must_use]
     pub fn directories(&self) -> Vec<DirectoryReport> {
-        let partitions = self.partitions.read();
+        // A copy: the lock must not wait for a disk.
+        let partitions = self.partitions.read().clone();
         let of = |id| {
             let here = partitions.values().filter(|placed| placed.directory.id() == id);
             here.map(|placed| Arc::clone(&placed.partition)).collect()
@@ -569,7 +576,10 @@ impl Replicas {
                 path: directory.log_dir().path().to_path_buf(),
                 id: directory.id(),
                 offline: directory.log_dir().health().reason().map(str::to_owned),
-                space: directory.log_dir().space().ok(),
+                condition: directory.activity().condition(),
+                space: (!directory.activity().hangs())
+                    .then(|| directory.log_dir().space().ok())
+                    .flatten(),
                 partitions: of(directory.id()),
                 futures: self.moves.to(directory.id()),
             })
@@ -578,6 +588,7 @@ impl Replicas {
             path: path.clone(),
             id: Uuid::nil(),
             offline: Some(reason.clone()),
+            condition: Condition::Normal,
             space: None,
             partitions: Vec::new(),
             futures: Vec::new(),

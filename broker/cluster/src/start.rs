@@ -151,7 +151,7 @@ pub async fn enter(
         Within { peers: Arc::clone(&peers), edge: Arc::clone(&edge), work: Handle::current() };
     for bound in ports {
         let serving = port::serve(bound, entry.door.clone(), within.clone(), stopping.clone());
-        tasks.spawn(serving);
+        tasks.spawn(ottla_replication::movable::movable(serving));
     }
     let (stop, clock) = (Arc::clone(&peers), Arc::clone(&entry.clock));
     let base =

@@ -171,7 +171,7 @@ impl GroupService {
     /// What [`Self::committed_offsets`] gives, with all that is kept of each.
     #[must_use]
     pub fn kept_offsets(&self) -> Vec<KeptOffset> {
-        let offsets = self.runtime.inspect(|shard| {
+        let offsets = self.runtime.inspect_all(|shard| {
             let kept = shard.committed().map(|(group, topic, partition, committed)| KeptOffset {
                 group: group.into(),
                 topic: topic.into(),

@@ -35,8 +35,8 @@ use ottla_coordinator::shard::{
 use ottla_platform::host::Host;
 use ottla_platform::stop::Stopping;
 use ottla_protocol::model::{LeaderEpoch, Now, ProducerId};
+use ottla_replication::lock::Mutex;
 use ottla_replication::partition::Partition;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
 pub use answer::Answer;
@@ -211,8 +211,7 @@ impl<S: Shard> Runtime<S> {
         now: Now,
         input: impl FnOnce(ReplyToken) -> S::Input,
     ) -> Result<Answer<S::Reply>, Unserved> {
-        let partition =
-            self.open_topic()?.partition(index).map_err(|_| Unserved::NotCoordinator)?;
+        let partition = self.open_topic()?.serving(index).map_err(|_| Unserved::NotCoordinator)?;
         self.driver(index, &partition)?.submit(now, input)
     }
 
@@ -254,7 +253,7 @@ impl<S: Shard> Runtime<S> {
         marker: (TransactionMarker, bool),
     ) -> Result<Answer<()>, Unserved> {
         let entry = self.open_topic()?;
-        let partition = entry.partition(index).map_err(|_| Unserved::NotCoordinator)?;
+        let partition = entry.serving(index).map_err(|_| Unserved::NotCoordinator)?;
         self.driver(index, &partition)?.end_transaction(now, marker)
     }
 
@@ -325,6 +324,11 @@ impl<S: Shard> Runtime<S> {
 
     /// Reads every shard that is loaded.
     pub fn inspect<T>(&self, look: impl Fn(&S) -> T) -> Vec<T> {
+        self.drivers().iter().filter_map(|driver| driver.try_inspect(&look)).collect()
+    }
+
+    /// As [`Self::inspect`], but waits for shards that a hanging disk keeps locked instead of skipping them.
+    pub(crate) fn inspect_all<T>(&self, look: impl Fn(&S) -> T) -> Vec<T> {
         self.drivers().iter().filter_map(|driver| driver.inspect(&look)).collect()
     }
 
@@ -405,7 +409,7 @@ impl<S: Shard> Runtime<S> {
     fn owner(self: &Arc<Self>, key: &str) -> Result<Arc<Driver<S>>, Unserved> {
         let entry = self.open_topic()?;
         let index = partition_for(key, self.partition_count(Some(&entry))).get();
-        let partition = entry.partition(index).map_err(|_| Unserved::NotCoordinator)?;
+        let partition = entry.serving(index).map_err(|_| Unserved::NotCoordinator)?;
         self.driver(index, &partition)
     }
 

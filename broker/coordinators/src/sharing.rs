@@ -28,10 +28,10 @@ use ottla_platform::stop::Stopping;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::ShareWork;
 use ottla_protocol::model::{MonoTime, TopicName};
+use ottla_replication::lock::Mutex;
 use ottla_replication::partition::Partition;
 use ottla_share::partition::{Counts, SharePartition};
 use ottla_share::state::SharePartitionKey;
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub use delivery::{ConfirmedDelivery, Delivery, Records};

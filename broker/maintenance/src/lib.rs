@@ -16,7 +16,8 @@ use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::Stopping;
-use ottla_replication::replicas::Replicas;
+use ottla_replication::movable::movable;
+use ottla_replication::replicas::{Replicas, StallMonitor};
 use tokio::task::JoinSet;
 
 pub use later::later;
@@ -54,13 +55,16 @@ type Step = fn(&Upkeep);
 /// Starts all periodic work; it ends with the broker.
 pub fn spawn(tasks: &mut JoinSet<()>, upkeep: Upkeep) {
     let upkeep = Arc::new(upkeep);
+    if !upkeep.replicas.is_volatile() {
+        tasks.spawn(movable(monitor_disks(Arc::clone(&upkeep))));
+    }
     let config = upkeep.config.get();
     let log = &config.broker.log;
     upkeep.replicas.set_min_free(log.min_free_bytes);
     let interval = log.recovery_checkpoint_interval;
-    let every = Schedule { first: interval.min(RECOVERED_AFTER), interval };
+    let every = Schedule { first: interval.min(RECOVERED_AFTER), interval, may_overlap: true };
     tasks.spawn(periodic(Arc::clone(&upkeep), every, recovery_points));
-    let mut steps: Vec<(Duration, Step)> = vec![
+    let steps: Vec<(Duration, Step)> = vec![
         (log.start_offset_checkpoint_interval, log_starts),
         (log.producer_id_expiration_check_interval, producers),
         (REMOVAL_INTERVAL, removals),
@@ -69,14 +73,16 @@ pub fn spawn(tasks: &mut JoinSet<()>, upkeep: Upkeep) {
         (LATE_INTERVAL, late_transactions::report),
     ];
     if log.cleaner.enabled {
-        steps.push((log.cleaner.backoff, compaction::run));
+        let backoff = log.cleaner.backoff;
+        let every = Schedule { first: backoff, interval: backoff, may_overlap: false };
+        tasks.spawn(periodic(Arc::clone(&upkeep), every, compaction::run));
     }
     for (interval, step) in steps {
-        let every = Schedule { first: interval, interval };
+        let every = Schedule { first: interval, interval, may_overlap: true };
         tasks.spawn(periodic(Arc::clone(&upkeep), every, step));
     }
     let first = log.initial_task_delay.min(log.retention_check_interval);
-    let every = Schedule { first, interval: log.retention_check_interval };
+    let every = Schedule { first, interval: log.retention_check_interval, may_overlap: true };
     tasks.spawn(periodic(upkeep, every, retention));
 }
 
@@ -87,18 +93,46 @@ struct Schedule {
     first: Duration,
     /// After each run.
     interval: Duration,
+    /// The next run may begin, for the other disks, while one waits for a hanging disk.
+    may_overlap: bool,
+}
+
+/// Goes by the runtime's time: a test that moves the broker's clock makes no disk slow.
+async fn monitor_disks(upkeep: Arc<Upkeep>) {
+    let mut monitor = StallMonitor::new(Arc::clone(&upkeep.replicas));
+    let mut stopping = upkeep.stopping.clone();
+    while tokio::time::timeout(monitor.sample(), stopping.stopped()).await.is_err() {}
+}
+
+/// Completes once more than `known` log directories hang.
+async fn new_hang(replicas: &Replicas, known: usize) {
+    while replicas.hanging_directories() <= known {
+        tokio::time::sleep(PROBE_INTERVAL).await;
+    }
 }
 
 async fn periodic(upkeep: Arc<Upkeep>, schedule: Schedule, step: Step) {
     let mut stopping = upkeep.stopping.clone();
     let mut pause = schedule.first;
+    let mut blocked = JoinSet::new();
     while stopping.pause(&upkeep.clock, pause).await.is_continue() {
         pause = schedule.interval;
         let worker = Arc::clone(&upkeep);
-        if upkeep.host.on_disk(move || step(&worker)).await.is_err() {
-            tracing::error!("a step of maintenance panicked; it runs again at its next turn");
+        let (host, hanging) = (upkeep.host.clone(), upkeep.replicas.hanging_directories());
+        let mut run = Box::pin(async move {
+            if host.on_disk(move || step(&worker)).await.is_err() {
+                tracing::error!("a step of maintenance panicked; it runs again at its next turn");
+            }
+        });
+        tokio::select! {
+            biased;
+            () = &mut run => {}
+            () = new_hang(&upkeep.replicas, hanging), if schedule.may_overlap => drop(blocked.spawn(run)),
         }
+        while blocked.try_join_next().is_some() {}
     }
+    // Logs are closed only after every run has ended.
+    while blocked.join_next().await.is_some() {}
 }
 
 fn retention(upkeep: &Upkeep) {

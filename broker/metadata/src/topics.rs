@@ -61,9 +61,18 @@ impl TopicEntry {
         }
     }
 
+    /// A partition that takes requests: its disk does not hang.
+    pub fn serving(&self, index: i32) -> Result<Arc<Partition>, NoPartition> {
+        match self.partition(index)? {
+            partition if !partition.is_suspended() => Ok(partition),
+            partition if partition.is_leader() => Err(NoPartition::Offline),
+            _ => Err(NoPartition::Elsewhere),
+        }
+    }
+
     /// A partition that this broker leads, by its index.
     pub fn led(&self, index: i32) -> Result<Arc<Partition>, NoPartition> {
-        self.partition(index).and_then(|partition| {
+        self.serving(index).and_then(|partition| {
             if partition.is_leader() { Ok(partition) } else { Err(NoPartition::Elsewhere) }
         })
     }

@@ -194,7 +194,8 @@ impl Outbound {
     /// Begins to read a chunk off this thread.
     fn load(&mut self, file: &Arc<dyn File>, position: u64, chunk: usize) {
         let file = Arc::clone(file);
-        let load = move || file.read_bytes_at(position, chunk);
+        let load =
+            move || ottla_replication::workers::outside(|| file.read_bytes_at(position, chunk));
         self.loading = Some(tokio::task::spawn_blocking(load));
     }
 
@@ -212,7 +213,17 @@ impl Outbound {
     /// Waits for the bytes of a cold file, which are read off this thread.
     fn poll_load(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Some(load) = self.loading.as_mut() else { return Poll::Ready(Ok(())) };
-        let loaded = ready!(Pin::new(load).poll(cx));
+        let Poll::Ready(loaded) = Pin::new(load).poll(cx) else {
+            if let Some(Segment::File { home: Some(home), .. }) = self.queue.front() {
+                let disk = home.health.activity();
+                if disk.accesses_hang() {
+                    // The response has begun, so only closing the connection can tell the client.
+                    return Poll::Ready(Err(io::Error::other("the disk of a fetched log hangs")));
+                }
+                disk.wake_after_sample(cx.waker());
+            }
+            return Poll::Pending;
+        };
         self.loading = None;
         let read = loaded.map_err(io::Error::other)?;
         let replaced = read.and_then(|bytes| self.replace_head(bytes));

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use ottla_replication::peer::{Dial, PeerStream};
+use ottla_replication::workers::outside;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
@@ -105,7 +106,9 @@ impl Host {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Unfinished> {
         match self {
-            Self::System => tokio::task::spawn_blocking(work).await.map_err(|_| Unfinished),
+            Self::System => {
+                tokio::task::spawn_blocking(|| outside(work)).await.map_err(|_| Unfinished)
+            }
             Self::Simulated(_) => Ok(work()),
         }
     }
@@ -113,7 +116,7 @@ impl Host {
     /// As [`Self::on_disk`], for work that nobody waits for.
     pub fn start_on_disk(&self, work: impl FnOnce() + Send + 'static) {
         match self {
-            Self::System => drop(tokio::task::spawn_blocking(work)),
+            Self::System => drop(tokio::task::spawn_blocking(|| outside(work))),
             Self::Simulated(_) => drop(tokio::spawn(async move { work() })),
         }
     }

@@ -7,6 +7,7 @@
 pub mod clock;
 pub mod error;
 pub mod host;
+pub mod interruptible;
 pub mod lane;
 pub mod live_config;
 mod low_water;

@@ -5,6 +5,7 @@
 //! that is out of use answers KAFKA_STORAGE_ERROR. A replica that is being moved stands in both, in the
 //! second as a future one with what it lacks (KIP-113). Sizes are those on the disk; where a leader has a
 //! second tier for a partition, too, a tagged field of ours tells of it ([`PartitionTier`]).
+//! Another one tells of a directory that hangs or is very slow ([`DirectoryStall`]).
 //! Differences from Apache Kafka: only a whole broker is cordoned; a tagged field marks a disk that fills.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,11 +15,13 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 };
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
-    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, PartitionTier,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, DirectoryStall,
+    PartitionTier,
 };
 use ottla_protocol::model::{TopicName, TopicPartition};
 use ottla_replication::partition::Partition;
 use ottla_replication::replicas::{DirectoryReport, FutureReplica};
+use ottla_storage::activity::Condition;
 use ottla_storage::log_dir::SpaceLevel;
 use ottla_tiering::standing;
 
@@ -107,6 +110,11 @@ fn result(
     {
         result.unknown_tagged_fields.insert(SPACE_LEVEL_TAG, vec![level as u8].into());
     }
+    match directory.condition {
+        Condition::Normal => {}
+        Condition::Slow => DirectoryStall::Slow.write(&mut result.unknown_tagged_fields),
+        Condition::Hanging => DirectoryStall::Hanging.write(&mut result.unknown_tagged_fields),
+    }
     result
 }
 
@@ -119,7 +127,7 @@ fn moving(future: &FutureReplica) -> DescribeLogDirsPartition {
 }
 
 fn described(ctx: &RequestContext, partition: &Partition) -> DescribeLogDirsPartition {
-    let size = partition.inspect(|log, _| log.size_bytes()).unwrap_or(0);
+    let size = partition.try_inspect(|log, _| log.size_bytes()).unwrap_or(0);
     let mut described = DescribeLogDirsPartition::default()
         .with_partition_index(partition.name().partition.0)
         .with_partition_size(i64::try_from(size).unwrap_or(i64::MAX))
@@ -132,7 +140,7 @@ fn described(ctx: &RequestContext, partition: &Partition) -> DescribeLogDirsPart
 
 /// `None` where there is one tier, or another broker leads.
 fn tier(ctx: &RequestContext, partition: &Partition) -> Option<PartitionTier> {
-    let topic = ctx.services.topics.by_id(partition.topic_id())?;
+    let topic = ctx.services.topics.by_id(partition.topic_id()).filter(|_| partition.responds())?;
     let (marks, copied) = (partition.watermarks(), partition.remote().map(|mark| mark.copied));
     if !partition.is_leader() || (topic.config.tier.is_none() && copied.is_none()) {
         return None;

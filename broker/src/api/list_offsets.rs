@@ -229,6 +229,9 @@ fn look_up(
         epoch: LeaderEpoch(asked.current_leader_epoch),
         is_tiered: entry.config.tier.is_some(),
     };
-    let looked = find(&partition, asked).map_err(|error| error.code())?;
+    // A search by time reads the log and decompresses a batch.
+    let is_search = matches!(asked.timestamp, 0.. | looking::MAX_TIMESTAMP);
+    let look = || find(&partition, asked).map_err(|error| error.code());
+    let looked = if is_search { ottla_replication::workers::blocking(look) } else { look() }?;
     Ok((partition, looked))
 }

@@ -17,12 +17,14 @@
 //! ```
 
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
+use ottla_replication::workers;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 
 mod answering;
 mod appending;
 mod copies;
+mod cost;
 mod judging;
 mod leaders;
 mod refusal;
@@ -32,6 +34,7 @@ mod underway;
 
 use answering::answered;
 use appending::appended;
+use cost::Cost;
 use judging::judged;
 use underway::Underway;
 
@@ -56,7 +59,18 @@ impl ApiHandler for Produce {
     }
 }
 
-fn send(ctx: &RequestContext, mut request: Underway) -> Reply<ProduceResponse> {
-    let commits = appended(ctx, &mut request);
+fn send(ctx: &RequestContext, request: Underway) -> Reply<ProduceResponse> {
+    let cost = Cost::of(&request, ctx.version);
+    let Some(topic) = cost.queue() else { return append(ctx, request, cost) };
+    let mut ctx = ctx.clone();
+    Reply::Held(Box::pin(async move {
+        let _permit = workers::computation_permit(topic.as_u128()).await;
+        ctx.now = ctx.services.clock.now();
+        append(&ctx, request, cost)
+    }))
+}
+
+fn append(ctx: &RequestContext, mut request: Underway, cost: Cost) -> Reply<ProduceResponse> {
+    let commits = appended(ctx, &mut request, cost);
     answered(ctx, request, commits)
 }

@@ -104,7 +104,7 @@ fn write(
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let entry = ctx.services.topics.by_name(topic).ok_or(unknown)?;
     let partition: Arc<Partition> = entry.partition(index).map_err(|_| unknown)?;
-    if !partition.is_leader() {
+    if !partition.is_leader() || partition.is_suspended() {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let fields = &marker.fields;

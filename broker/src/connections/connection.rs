@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use ottla_protocol::model::MonoTime;
-use ottla_replication::turn;
+use ottla_replication::{movable, turn, workers};
 use tokio::io::AsyncWrite as _;
 
 use crate::api::dispatch::{self, ClientIds};
@@ -26,6 +26,7 @@ use crate::net::budget::Reservation;
 use crate::net::inbound::{Head, Inbound};
 use crate::net::outbound::Outbound;
 use crate::platform::clock::Sleep;
+use crate::platform::interruptible::Interruptible;
 use crate::platform::stream::Stream;
 use crate::services::Services;
 use crate::visitor::ConnectionInfo;
@@ -41,6 +42,10 @@ const OUTBOUND_MAX: usize = 256 * 1024;
 const DISCARD_MAX: usize = 1024 * 1024;
 /// Requests one wake-up serves before other connections get their turn.
 const TURN_MAX: usize = 128;
+/// The same as a time, for requests that are expensive.
+const TURN_TIME_MAX: Duration = Duration::from_millis(10);
+/// A longer frame of any API is decoded and handled outside the runtime's workers.
+const WORKER_FRAME_MAX: usize = 4 << 20;
 /// How long a client may be silent within a frame that holds a part of the common budget.
 const STALLED_MAX: Duration = Duration::from_secs(30);
 /// What a silent client gets once it is asked for single bytes.
@@ -72,7 +77,7 @@ struct Pending {
 }
 
 pub(crate) struct Connection {
-    stream: Stream,
+    stream: Interruptible,
     services: Arc<Services>,
     info: Arc<ConnectionInfo>,
     inbound: Inbound,
@@ -89,6 +94,8 @@ pub(crate) struct Connection {
     reserved: Option<Reservation>,
     reserving: Option<Reserving>,
     last_active: MonoTime,
+    /// When the first request of this wake-up was dispatched.
+    turn_began: MonoTime,
     frames_seen: bool,
     idle_timer: Sleep,
     /// Set while a client waits that used more than its quota.
@@ -117,11 +124,12 @@ impl Connection {
             reserved: None,
             reserving: None,
             last_active: now,
+            turn_began: now,
             frames_seen: false,
             idle_timer: services.clock.sleep_until(now.plus(first)),
             pause: None,
             peer_closed: false,
-            stream,
+            stream: Interruptible::new(stream),
             services,
             info,
         }
@@ -131,6 +139,11 @@ impl Connection {
     pub(crate) async fn run(mut self, shutdown: impl Future<Output = ()>) -> End {
         let mut shutdown = std::pin::pin!(shutdown);
         let mut draining = false;
+        let (interrupt, peer) = (self.stream.interrupter(), self.info.peer);
+        movable::on_blocked(move || {
+            tracing::warn!(%peer, "closing a connection whose request waits for a hanging disk");
+            interrupt();
+        });
         let end = std::future::poll_fn(|cx| {
             if !draining && shutdown.as_mut().poll(cx).is_ready() {
                 draining = true;
@@ -146,7 +159,7 @@ impl Connection {
         if self.stream.socket().is_none() {
             // TLS tells an end from a cut; who does not take that is not waited for.
             std::future::poll_fn(|cx| {
-                let _told = Pin::new(&mut self.stream).poll_shutdown(cx);
+                let _told = Pin::new(&mut *self.stream).poll_shutdown(cx);
                 Poll::Ready(())
             })
             .await;
@@ -275,7 +288,11 @@ impl Connection {
                     }
                     self.dispatch(size);
                     dispatched = true;
-                    *turn -= 1;
+                    if *turn == TURN_MAX {
+                        self.turn_began = self.last_active;
+                    }
+                    let is_late = self.last_active.since(self.turn_began) > TURN_TIME_MAX;
+                    *turn = if is_late { 0 } else { *turn - 1 };
                     if *turn == 0 {
                         break;
                     }
@@ -378,8 +395,9 @@ impl Connection {
         self.last_active = now.mono;
         self.frames_seen = true;
         self.info.visitor.note_heard(now.mono);
-        let dispatched =
-            dispatch::request(&self.services, &self.info, &mut self.client_ids, frame, now);
+        let handle =
+            || dispatch::request(&self.services, &self.info, &mut self.client_ids, frame, now);
+        let dispatched = if size > WORKER_FRAME_MAX { workers::blocking(handle) } else { handle() };
         self.keep(dispatched, reservation);
     }
 

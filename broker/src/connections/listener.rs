@@ -191,7 +191,7 @@ fn run(
     };
     let mut stop = stop.clone();
     let services = Arc::clone(services);
-    async move {
+    ottla_replication::movable::with_turns(async move {
         let entering = login::enter(&services, stranger, stream, begun);
         let entered = tokio::select! {
             biased;
@@ -224,7 +224,7 @@ fn run(
         }
         report(&info, end);
         drop(admission);
-    }
+    })
 }
 
 fn report(info: &ConnectionInfo, end: End) {

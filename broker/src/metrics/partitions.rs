@@ -97,7 +97,7 @@ fn replicas(services: &Services, topic: &Arc<TopicEntry>) -> Vec<Replica> {
     let assigned = image.topic_by_id(topic.id);
     let mut replicas = Vec::new();
     for (index, partition) in topic.partitions() {
-        let found = partition.inspect(|log, marks| (log.size_bytes(), marks));
+        let found = partition.try_inspect(|log, marks| (log.size_bytes(), marks));
         let Ok((bytes, marks)) = found else { continue };
         let state = assigned.and_then(|topic| topic.partition(PartitionId(index)));
         let leads = partition.is_leader() && !partition.is_offline();

@@ -29,7 +29,8 @@ struct Standing {
 fn standing(services: &Services) -> Standing {
     let me = services.node_id;
     let Some(cluster) = services.cluster() else {
-        let epoch = services.metadata.partition().leader_epoch().get();
+        let log = services.metadata.partition();
+        let epoch = if log.responds() { log.leader_epoch().get() } else { -1 };
         return Standing { state: "leader", leader: me.0, epoch, vote: me.0 };
     };
     let controller = cluster.controller();
@@ -57,13 +58,13 @@ impl Rates {
         let help = "1, with this node's part in the metadata quorum as label";
         let labels = Labels::of(&[("current_state", &state)]);
         out.family(&name("current_state"), Kind::Gauge, help).series(&labels, 1);
-        let marks = services.metadata.partition().watermarks();
+        let log = services.metadata.partition();
         for (of, help, value) in [
             ("current_leader", "The active controller, -1 where none is known", i64::from(leader)),
             ("current_epoch", "The epoch of the active controller", i64::from(epoch)),
             ("current_vote", "Whom this node voted for, -1 for nobody", i64::from(vote)),
-            ("high_watermark", "What is committed of the metadata log", marks.high_watermark.get()),
-            ("log_end_offset", "The end of the metadata log here", marks.log_end.get()),
+            ("high_watermark", "What is committed of the metadata log", log.high_watermark().get()),
+            ("log_end_offset", "The end of the metadata log here", log.log_end().get()),
         ] {
             out.gauge(&name(of), help, value);
         }

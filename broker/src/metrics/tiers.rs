@@ -90,7 +90,9 @@ fn encode_places(out: &mut Exposition, services: &Services, served: &Served) {
 fn topics(services: &Services, served: &Served) -> BTreeMap<TopicName, OfTopic> {
     let mut topics: BTreeMap<TopicName, OfTopic> = BTreeMap::new();
     for topic in services.topics.all() {
-        let led = topic.partitions().filter(|(_, partition)| partition.is_leader());
+        let led = topic
+            .partitions()
+            .filter(|(_, partition)| partition.is_leader() && partition.responds());
         let tiered = led.filter(|(_, of)| topic.config.tier.is_some() || of.remote().is_some());
         // What nobody is to copy does not lag.
         let copies = topic.config.tier.as_ref().is_some_and(|tier| !tier.is_read_only);

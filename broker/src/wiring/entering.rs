@@ -11,6 +11,7 @@ use ottla_coordinator::metadata::{
     BrokerLimits, BrokerRecord, ControllerSettings, Endpoint, RegisterBroker, own_features,
 };
 use ottla_protocol::model::{NodeId, Uuid};
+use ottla_replication::movable::movable;
 use ottla_replication::replicas::{NodeIdentity, Replicas};
 use ottla_storage::checkpoint::MetaProperties;
 use ottla_storage::fs::FileSystem;
@@ -265,7 +266,7 @@ async fn take_part(
     // Peers were links from the start; clients of their ports find a broker that knows the metadata.
     let clients: Arc<Services> = Arc::clone(services);
     let _first = edge.set(clients);
-    tasks.spawn(Arc::clone(&membership).run());
+    tasks.spawn(movable(Arc::clone(&membership).run()));
     Ok(Some(membership))
 }
 
@@ -273,25 +274,32 @@ async fn take_part(
 fn follow(floors: &Floors, cluster: &Arc<Cluster>, tasks: &mut JoinSet<()>) {
     let (metadata, orders) = (&floors.metadata, &floors.orders);
     let (clock, stopping) = (&floors.ground.clock, &floors.ground.stopping);
-    tasks.spawn(Arc::clone(metadata).follow(stopping.clone()));
-    tasks.spawn(Arc::clone(&floors.controller).run(stopping.clone()));
-    tasks.spawn(groups::run_members(
+    tasks.spawn(movable(Arc::clone(metadata).follow(stopping.clone())));
+    tasks.spawn(movable(Arc::clone(&floors.controller).run(stopping.clone())));
+    tasks.spawn(movable(groups::run_members(
         Arc::clone(cluster),
         Arc::clone(metadata),
         Arc::clone(orders),
         Arc::clone(clock),
         stopping.clone(),
-    ));
+    )));
     let leaderships = cluster.peers.leaderships().subscribe();
     let groups_here = Arc::clone(floors.groups.runtime());
-    tasks.spawn(groups_here.follow_leadership(leaderships.clone(), stopping.clone()));
+    tasks.spawn(movable(groups_here.follow_leadership(leaderships.clone(), stopping.clone())));
     let transactions_here = Arc::clone(floors.transactions.runtime());
-    tasks.spawn(transactions_here.follow_leadership(leaderships.clone(), stopping.clone()));
+    tasks
+        .spawn(movable(transactions_here.follow_leadership(leaderships.clone(), stopping.clone())));
     let shares_here = Arc::clone(floors.shares.runtime());
-    tasks.spawn(shares_here.follow_leadership(leaderships, stopping.clone()));
+    tasks.spawn(movable(shares_here.follow_leadership(leaderships, stopping.clone())));
     if let Some(every) = floors.ground.config.get().broker.node.leader_rebalance {
         let (cluster, leaders) = (Arc::clone(cluster), Arc::clone(&floors.leaders));
-        tasks.spawn(groups::prefer(cluster, leaders, Arc::clone(clock), every, stopping.clone()));
+        tasks.spawn(movable(groups::prefer(
+            cluster,
+            leaders,
+            Arc::clone(clock),
+            every,
+            stopping.clone(),
+        )));
     }
 }
 

@@ -75,7 +75,7 @@ impl Partition {
     ) {
         let mut state = self.state.lock();
         state.rule = Rule::Group(events);
-        state.leader = None;
+        *self.leader.lock() = None;
         state.epoch = epoch.or_else(|| state.log.latest_epoch()).unwrap_or(state.epoch);
         let committed = committed.max(state.log.log_start()).min(state.log.log_end());
         state.high_watermark = committed;
@@ -111,10 +111,15 @@ impl Partition {
     /// Who leads now, as far as this replica knows. Producers that wait here for another are told.
     pub(crate) fn set_leader(&self, leader: Option<NodeId>, epoch: Option<LeaderEpoch>) {
         let mut state = self.state.lock();
-        state.leader = leader;
+        *self.leader.lock() = leader;
         state.epoch = epoch.unwrap_or(state.epoch);
+        self.release_waiters(state);
+    }
+
+    /// Wakes all waiting requests, unless this replica leads.
+    pub(super) fn release_waiters(&self, mut state: MutexGuard<'_, State>) {
         let mut woken = Woken::default();
-        if leader != Some(self.node) {
+        if !self.is_leader() {
             woken.lost = state.submissions.drain(..).map(|(_, submission)| submission).collect();
             woken.acks = state.acks.drain(..).map(|(_, wait)| wait).collect();
             woken.watches = state.watches.take();
@@ -465,8 +470,8 @@ impl Partition {
     /// Whether this node leads, and has led without a break since `epoch` began.
     #[must_use]
     pub fn leads_in(&self, epoch: LeaderEpoch) -> bool {
-        let state = self.state.lock();
-        state.leader == Some(self.node) && state.epoch == epoch
+        let state = self.state.lock_unless(|| !self.is_leader());
+        state.is_some_and(|state| self.is_leader() && state.epoch == epoch)
     }
 
     /// As [`Self::submit`] until it is committed, for what follows from everything that was in the log

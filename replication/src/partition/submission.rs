@@ -134,6 +134,13 @@ impl Submission {
         });
     }
 
+    /// Ends the producer's wait, if it still waits, because the replica no longer leads.
+    pub fn abandon(&self) {
+        if self.state.lock().wait.is_some() {
+            self.lost();
+        }
+    }
+
     /// Its leader leads no more.
     pub(crate) fn lost(&self) {
         self.step(|outcome| match outcome {

@@ -92,7 +92,10 @@ pub struct WatchGuard {
 
 impl Drop for WatchGuard {
     fn drop(&mut self) {
-        self.partition.state.lock().watches.remove(self.key);
+        // A watch that stays behind is removed when it fires.
+        if let Ok(mut state) = self.partition.lock_unless_suspended() {
+            state.watches.remove(self.key);
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset};
+use ottla_storage::activity::DiskActivity;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
@@ -80,6 +81,16 @@ pub trait GroupRpc: Send + Sync + 'static {
     /// Whether the group never had an ISR that a replica could have left: it has its first leader, or no records.
     fn is_new(&self) -> bool {
         true
+    }
+
+    /// The disk that appends wait for.
+    fn disk(&self) -> Option<&Arc<DiskActivity>> {
+        None
+    }
+
+    /// The replica takes no requests, because its disk hangs. Takes no lock.
+    fn is_suspended(&self) -> bool {
+        false
     }
 
     /// How many replicas a producer waits for.

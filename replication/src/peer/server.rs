@@ -27,6 +27,7 @@ use ottla_wire::primitives::{CodecError, WireReader, WireWrite};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
+use super::backlog::Backlog;
 use super::connect::FIRST_SEQUENCE;
 use super::control::ControlKind;
 use super::dial::PeerStream;
@@ -138,7 +139,7 @@ pub(crate) async fn serve(
         heard_here,
         idle_max: idle_max(shared, hello.lane),
         running: FuturesUnordered::new(),
-        running_bytes: 0,
+        backlog: Backlog::default(),
         sinks: BTreeMap::new(),
     };
     let error = match written {
@@ -226,6 +227,7 @@ type Running = Pin<Box<dyn Future<Output = Done> + Send>>;
 struct Done {
     correlation: u64,
     bytes: usize,
+    account: usize,
     outcome: Outcome,
 }
 
@@ -242,7 +244,7 @@ struct Visit {
     /// Silence after which nobody is there: a machine that lost its power ends no connection.
     idle_max: Duration,
     running: FuturesUnordered<Running>,
-    running_bytes: usize,
+    backlog: Backlog,
     /// Snapshots that are coming in, by their correlation ids.
     sinks: BTreeMap<u64, Result<Box<dyn SnapshotSink>, Fault>>,
 }
@@ -266,6 +268,9 @@ impl Asked {
         };
         if self.key != Some(group.replica().directory) {
             return Err(Fault::OtherDirectory);
+        }
+        if group.is_suspended() {
+            return Err(Fault::Stopped("its disk hangs".to_owned()));
         }
         Ok(group)
     }
@@ -310,11 +315,12 @@ impl Visit {
         let silence = silent_for(Arc::clone(&shared), last, self.idle_max);
         let serving = async {
             loop {
-                let full = self.running_bytes >= shared.settings.inflight_bytes_max;
+                let bytes_max = shared.settings.inflight_bytes_max;
+                let full = self.backlog.is_full(bytes_max);
                 tokio::select! {
                     biased;
                     Some(done) = self.running.next(), if !self.running.is_empty() => {
-                        self.running_bytes -= done.bytes;
+                        *self.backlog.bytes(done.account) -= done.bytes;
                         push_answer(&out, done.correlation, done.outcome);
                     }
                     frame = frames.next(&mut read, &heard), if !full => {
@@ -327,6 +333,7 @@ impl Visit {
                             Err(error) => return error,
                         }
                     }
+                    () = self.backlog.unblocked(bytes_max), if full => {}
                     () = tokio::time::sleep(shared.settings.stall_max), if full => {
                         return LinkError::Stalled(shared.settings.stall_max);
                     }
@@ -346,6 +353,7 @@ impl Visit {
     async fn on_frame(&mut self, out: &Outbound, frame: Frame) -> Result<(), LinkError> {
         let (correlation, bytes) = (frame.correlation, frame.size());
         let allowed = !self.probe || frame.kind == FrameKind::Control;
+        let mut account = self.backlog.account(None);
         let running = match frame.kind {
             _ if !allowed => return Err(LinkError::OutOfPlace),
             FrameKind::Heartbeat => {
@@ -370,7 +378,7 @@ impl Visit {
             FrameKind::SnapshotEnd => self.on_snapshot_end(correlation),
             FrameKind::Control => self.on_control(frame.head)?,
             FrameKind::Append | FrameKind::Vote | FrameKind::PreVote | FrameKind::Transfer => {
-                self.on_raft(frame)?
+                self.on_raft(frame, &mut account)?
             }
             FrameKind::Hello
             | FrameKind::Welcome
@@ -379,12 +387,12 @@ impl Visit {
             | FrameKind::Fault => return Err(LinkError::OutOfPlace),
         };
         let mut running: Running =
-            Box::pin(async move { Done { correlation, bytes, outcome: running.await } });
+            Box::pin(async move { Done { correlation, bytes, account, outcome: running.await } });
         // The first poll hands the request to its group, before the next request is looked at.
         match poll_fn(|cx| Poll::Ready(running.as_mut().poll(cx))).await {
             Poll::Ready(done) => push_answer(out, correlation, done.outcome),
             Poll::Pending => {
-                self.running_bytes += bytes;
+                *self.backlog.bytes(account) += bytes;
                 self.running.push(running);
             }
         }
@@ -412,7 +420,12 @@ impl Visit {
         Ok(Asked { id, key })
     }
 
-    fn on_raft(&self, frame: Frame) -> Result<BoxFuture<'static, Outcome>, CodecError> {
+    /// Sets `account` for a request that waits for a disk.
+    fn on_raft(
+        &mut self,
+        frame: Frame,
+        account: &mut usize,
+    ) -> Result<BoxFuture<'static, Outcome>, CodecError> {
         let mut read = WireReader::new(frame.head);
         let asked = self.asked(&mut read)?;
         let group = match asked.find(&self.shared.groups) {
@@ -429,6 +442,10 @@ impl Visit {
         };
         Ok(match frame.kind {
             FrameKind::Append => {
+                *account = self.backlog.account(group.disk());
+                if *self.backlog.bytes(*account) >= self.shared.settings.inflight_bytes_max {
+                    return Ok(refuse(Fault::Stopped("its disk is too far behind".to_owned())));
+                }
                 let request = codec::append(&mut read, frame.payload)?;
                 read.finish()?;
                 carry_out(group.append_entries(request), codec::put_append_answer)

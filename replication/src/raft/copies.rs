@@ -39,6 +39,16 @@ impl Group {
         self.membership().voter_ids().filter(|voter| *voter != self.replica()).count()
     }
 
+    /// The other voters are a majority.
+    pub(crate) fn is_replaceable(&self) -> bool {
+        self.others() >= self.majority()
+    }
+
+    /// Gives up leadership, if this replica has it. Does not wait for the disk.
+    pub(crate) fn abdicate(&self) {
+        self.log.abdicate();
+    }
+
     /// This replica leads, and the others can elect a leader and commit without it.
     pub(crate) fn is_dispensable(&self) -> bool {
         let now = self.now().mono;

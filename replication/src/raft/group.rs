@@ -17,6 +17,7 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{Config, SnapshotPolicy};
 use ottla_leaders::isr::IsrTracker;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset};
+use ottla_storage::activity::DiskActivity;
 use parking_lot::Mutex;
 
 use super::defects::Defect;
@@ -24,6 +25,7 @@ use super::group_log::{Clock, GroupLog, RecoverError, Seat};
 use super::journal::{Point, Record};
 use super::log_store::LogStore;
 use super::pump::Pump;
+use super::stall::pause;
 use super::{
     Batch, GroupId, Journal, Leadership, LeadershipListener, Membership, Proposal, Raft, ReplicaId,
     SnapshotContent, StateMachine, StoredMembership, TypeConfig, Vote,
@@ -185,6 +187,7 @@ pub struct Group {
     pub(super) preference: Mutex<Vec<NodeId>>,
     pub(super) lag_max: Duration,
     pump: Arc<Pump>,
+    pub(super) disk: Arc<DiskActivity>,
     pub(super) progress: Mutex<Progress>,
     /// See [`Self::want_copies`].
     pub(super) copies_wanted: AtomicUsize,
@@ -232,8 +235,9 @@ impl Group {
         let store = LogStore::new(Arc::clone(&log), settings.append_bytes_max.into());
         let machine = StateMachine::new(Arc::clone(&log));
         let runtime = tokio::runtime::Handle::current();
+        let disk = log.partition.disk();
         // All tasks of the instance, and those that feed it, are one to the runtime.
-        let crew = Crew::new(runtime.clone());
+        let crew = Crew::pausable(runtime.clone(), pause(&log.partition, &disk));
         let stopped = |error: String| GroupError::Stopped(id, error);
         let raft = crew
             .spawn(Raft::new(replica, config, network, store, machine))
@@ -252,6 +256,7 @@ impl Group {
             preference: Mutex::default(),
             lag_max: settings.lag_max,
             pump,
+            disk,
             progress: Mutex::default(),
             copies_wanted: AtomicUsize::new(0),
             lease,
@@ -351,7 +356,7 @@ impl Group {
     /// The epoch of the last leader whose batches this replica has.
     #[must_use]
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
-        self.partition().inspect(|log, _| log.latest_epoch()).ok().flatten()
+        self.partition().try_inspect(|log, _| log.latest_epoch()).ok().flatten()
     }
 
     /// Has the whole log read through at the next start: what is not as it was written is cut, and got
@@ -512,7 +517,7 @@ impl Group {
         if let Err(error) = self.raft.shutdown().await {
             tracing::debug!(group = %self.id(), %error, "the instance had ended");
         }
-        self.log.anchor(&mut self.log.applied.lock());
+        self.log.anchor();
         self.log.note_stopped();
         self.log.partition.leave_group();
     }
@@ -550,7 +555,7 @@ impl Group {
 
     /// Whether it may stand for election by itself, without a leader that hands over.
     pub(super) fn may_stand(&self) -> bool {
-        self.may_lead() && self.bound().is_zero()
+        self.may_lead() && self.bound().is_zero() && !self.disk.hangs()
     }
 
     /// Lets go of the entries whose records all lie below `offset`, as far as they are applied: a

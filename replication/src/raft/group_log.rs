@@ -7,6 +7,7 @@
 //! the log, so that walking the log's batches and the journal's entries finds every index again after
 //! a crash at any byte; Raft hears of flushes in the order of entries.
 
+mod announcing;
 mod cold_reads;
 mod received;
 mod recovery;
@@ -20,7 +21,7 @@ use std::time::Duration;
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Now, Offset};
-use parking_lot::Mutex;
+use ottla_turns::lock::Mutex;
 
 use super::defects::Defect;
 use super::entry_map::EntryMap;
@@ -76,6 +77,14 @@ struct Role {
     /// The term in which this replica leads.
     leads: Option<u64>,
     told: Leadership,
+    /// The term whose leadership this replica gave up because of its disk.
+    abdicated: Option<LeaderEpoch>,
+}
+
+impl Role {
+    fn has_abdicated(&self) -> bool {
+        self.abdicated == Some(self.told.epoch)
+    }
 }
 
 /// What a replica has applied.
@@ -196,7 +205,12 @@ impl GroupLog {
             clock,
             map: Mutex::new(map),
             flushes: Mutex::new(Flushes { flushed, noted, ..Flushes::default() }),
-            role: Mutex::new(Role { vote: records.vote, leads: here.then_some(term), told }),
+            role: Mutex::new(Role {
+                vote: records.vote,
+                leads: here.then_some(term),
+                told,
+                abdicated: None,
+            }),
             applied: Mutex::new(Applied { last: applied, membership, bytes: 0, anchored }),
             listeners: Mutex::default(),
             telling: Mutex::default(),
@@ -229,7 +243,11 @@ impl GroupLog {
     }
 
     pub(super) fn leadership(&self) -> Leadership {
-        self.role.lock().told
+        let role = self.role.lock();
+        match role.has_abdicated() {
+            true => Leadership { leader: None, here: false, ..role.told },
+            false => role.told,
+        }
     }
 
     /// What the leader sent came at `at`, and was taken.
@@ -358,18 +376,6 @@ impl GroupLog {
         self.tell();
     }
 
-    /// Tells everyone who leads. Whoever noted it is not always the first to come here: each tells what
-    /// holds by then, so that the last word is the newest.
-    fn tell(&self) {
-        let _turn = self.telling.lock();
-        let told = self.leadership();
-        let leader = told.leader.map(|leader| leader.node);
-        self.partition.set_leader(leader, Some(told.epoch));
-        tracing::trace!(group = %self.id, epoch = %told.epoch, ?leader, here = told.here, "leadership");
-        let listeners = self.listeners.lock().clone();
-        listeners.iter().for_each(|listener| listener(self.id, told));
-    }
-
     /// Appends entries in order; `callback` is told once they and all before them are durable.
     pub(super) async fn append(
         self: &Arc<Self>,
@@ -444,6 +450,11 @@ impl GroupLog {
     /// Appends what a producer gave, or says that the entry remains without records.
     fn append_proposed(&self, term: u64, turn: &Turn) -> io::Result<Standing> {
         let proposal = &turn.proposal;
+        if self.role.lock().has_abdicated() {
+            // Its producer may have been refused already, and so may the batch before it.
+            proposal.submission.not_leader();
+            return Ok(Standing::Recordless);
+        }
         match self.partition.append_proposed(proposal, epoch_of(term)) {
             Ok(Ok(info)) if !info.duplicate => {
                 let bytes = ottla_protocol::records::HEADER + proposal.batch.payload.len();
@@ -670,19 +681,24 @@ impl GroupLog {
     }
 
     /// Notes how far was applied, so that a start need not begin from the purge point.
-    pub(super) fn note_progress(&self, applied: &mut Applied, bytes: u64) {
+    pub(super) fn note_progress(&self, bytes: u64) {
+        let mut applied = self.applied.lock();
         applied.bytes += bytes;
         let index = applied.last.map_or(0, |last| last.index);
         if applied.bytes >= ANCHOR_BYTES || index >= applied.anchored + ANCHOR_ENTRIES {
-            self.anchor(applied);
+            drop(applied);
+            self.anchor();
             self.map.lock().evict(index);
         }
     }
 
     /// Writes the applied point down; it becomes durable whenever the journal is flushed next.
-    pub(super) fn anchor(&self, applied: &mut Applied) {
+    pub(super) fn anchor(&self) {
+        let mut applied = self.applied.lock();
         let Some(point) = applied.last else { return };
         (applied.bytes, applied.anchored) = (0, point.index);
+        // The election driver takes this lock, and the write may block.
+        drop(applied);
         if let Err(error) = self.journal.write_lazily(&[Record::Anchor(self.id, point)]) {
             tracing::warn!(group = %self.id, %error, "the applied point is not noted");
         }
@@ -765,6 +781,6 @@ fn membership_at(
 
 impl Drop for GroupLog {
     fn drop(&mut self) {
-        self.anchor(&mut self.applied.lock());
+        self.anchor();
     }
 }

@@ -23,9 +23,9 @@ use std::sync::Arc;
 
 use ottla_protocol::model::Offset;
 use ottla_storage::flush::{FlushJob, FlushTarget, FlushTicket};
-use ottla_storage::log_dir::{SpaceGuard, is_disk_fault};
 use ottla_storage::fs::{File, FileSystem, OpenMode, is_out_of_descriptors};
-use parking_lot::Mutex;
+use ottla_storage::log_dir::{SpaceGuard, is_disk_fault};
+use ottla_turns::lock::Mutex;
 use tokio::sync::oneshot;
 
 pub(super) use anchors::ANCHOR_GAP;

@@ -16,6 +16,7 @@ use openraft::raft::{
 use openraft::type_config::TypeConfigExt as _;
 use ottla_leaders::isr::Follower;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset, Uuid};
+use ottla_storage::activity::DiskActivity;
 
 use super::installing::Sink;
 use super::{Batch, Committed, Group, LogId, Payload, ReplicaId, TypeConfig, Vote, check_batch};
@@ -143,6 +144,14 @@ impl GroupRpc for Group {
 
     fn is_new(&self) -> bool {
         Self::leadership(self).epoch <= LeaderEpoch(1) || self.partition().log_end() == Offset::ZERO
+    }
+
+    fn disk(&self) -> Option<&Arc<DiskActivity>> {
+        Some(&self.disk)
+    }
+
+    fn is_suspended(&self) -> bool {
+        self.partition().is_suspended()
     }
 
     fn copies_wanted(&self) -> usize {

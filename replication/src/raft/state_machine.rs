@@ -122,7 +122,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if let Some(term) = term {
             self.log.note_applied(term);
         }
-        self.log.note_progress(&mut self.log.applied.lock(), bytes);
+        self.log.note_progress(bytes);
         for (responder, mark) in told {
             responder.send(mark.is_none_or(|mark| holds.get(mark) == Some(&true)));
         }
@@ -131,8 +131,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
         let target = *self.log.snapshot_target.lock();
-        let applied = self.log.applied.lock();
+        // Before the lock, which the election driver takes: the journal may wait for its disk.
         let current = self.current().map(|(point, _)| point);
+        let applied = self.log.applied.lock();
         // Without a wish there is nothing to gain: what was purged has its snapshot.
         let point = target.or_else(|| applied.last.filter(|_| force))?;
         if applied.last.is_none_or(|last| last.index < point.index)

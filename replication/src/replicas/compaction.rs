@@ -100,7 +100,7 @@ impl Replicas {
         let placed: Vec<Placed> = self.partitions.read().values().cloned().collect();
         let due = placed.into_iter().filter_map(|placed| {
             let name = placed.partition.name();
-            let settings = settings(name)?;
+            let settings = settings(name).filter(|_| !placed.directory.activity().hangs())?;
             if placed.partition.take_exchanged() {
                 // What was cleaned, or could not be, was another log.
                 self.forget_cleaned(&placed);
@@ -147,7 +147,7 @@ impl Replicas {
         };
         if partition.inspect(|log, _| cut_within(log))? {
             // What DeleteRecords hid counts as clean, so it must not come back after a crash.
-            self.checkpoint_log_starts();
+            self.write_log_starts(|directory| directory.holds(partition.name()));
         }
         let (dir, plan) = partition.maintain(|log, _| {
             let plan = log.clean_plan(&due.range, &due.settings);

@@ -11,13 +11,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ottla_protocol::model::{MonoTime, Offset, TopicPartition, Uuid, kafka_uuid_text};
 use ottla_storage::LogError;
+use ottla_storage::activity::DiskActivity;
 use ottla_storage::checkpoint::{CheckpointKind, PartitionOffsets};
 use ottla_storage::flush::{FlushCoordinator, FlushOptions, FlushThread};
 use ottla_storage::fs::{DiskId, FileSystem};
 use ottla_storage::log_dir::{
     Candidate, DirIdentity, FolderName, FolderStage, LogDir, LogDirError, place,
 };
-use parking_lot::Mutex;
+use ottla_turns::lock::Mutex;
 use tokio::sync::Notify;
 
 use super::{NodeIdentity, OpenError};
@@ -65,6 +66,15 @@ impl Directory {
 
     pub(super) fn is_online(&self) -> bool {
         !self.log_dir.health().is_offline()
+    }
+
+    pub(super) fn activity(&self) -> &DiskActivity {
+        self.home.health.activity()
+    }
+
+    /// It is online and does not hang.
+    pub(super) fn responds(&self) -> bool {
+        self.is_online() && !self.activity().hangs()
     }
 
     /// Whether something failed that nobody acted on yet; says so once.
@@ -307,7 +317,11 @@ impl Directories {
     }
 
     pub(super) fn with_most_room(&self) -> Result<Arc<Directory>, OpenError> {
-        let usable: Vec<&Arc<Directory>> = self.all.iter().filter(|dir| dir.is_online()).collect();
+        let mut usable: Vec<&Arc<Directory>> =
+            self.all.iter().filter(|dir| dir.is_online()).collect();
+        if usable.iter().any(|dir| dir.responds()) {
+            usable.retain(|dir| dir.responds());
+        }
         let candidates: Vec<Candidate> = usable
             .iter()
             .map(|directory| Candidate {

@@ -55,7 +55,7 @@ impl Replicas {
     /// Looks whether every directory is there and answers: a folder that was removed under a broker
     /// keeps its open files, so that appends go on working.
     pub fn probe_directories(&self) {
-        for directory in self.directories.all().iter().filter(|dir| dir.is_online()) {
+        for directory in self.directories.all().iter().filter(|dir| dir.responds()) {
             if let Err(error) = directory.log_dir().probe()
                 && is_disk_fault(&error)
             {

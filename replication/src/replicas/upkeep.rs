@@ -76,7 +76,7 @@ fn close_together(directory: &Directory, logs: &[Arc<Partition>], now: Now) -> b
 impl Replicas {
     /// Rolls and deletes what the topics' retention says.
     pub fn apply_retention(&self, now: Now) {
-        for partition in self.all() {
+        for partition in self.responding() {
             match partition.apply_retention(now) {
                 Ok(deleted) if !deleted.is_empty() => {
                     tracing::info!(partition = %partition.name(), segments = deleted.len(),
@@ -92,7 +92,7 @@ impl Replicas {
 
     /// Forgets producers that wrote nothing for `producer.id.expiration.ms`.
     pub fn expire_producers(&self, now: Now) {
-        for partition in self.all() {
+        for partition in self.responding() {
             // Only a deleted partition refuses, and that has no producers any more.
             let _deleted = partition.maintain(|log, _| log.expire_producers(now.wall));
         }
@@ -101,7 +101,7 @@ impl Replicas {
     /// Asks for the flushes that `flush.ms` and `flush.messages` want; with the durability `fsync`
     /// there is nothing left for them to do. Where a flush found no room, it is tried again.
     pub fn flush_due(&self, now: Now) {
-        for partition in self.all() {
+        for partition in self.responding() {
             // A group's replica does so when it is started again.
             if partition.is_full()
                 && !partition.is_replicated()
@@ -111,7 +111,7 @@ impl Replicas {
             }
             partition.flush_if_due(now.mono);
         }
-        for directory in self.directories.all().iter().filter(|dir| dir.is_online()) {
+        for directory in self.directories.all().iter().filter(|dir| dir.responds()) {
             if let Some(journal) = directory.journal_if_open() {
                 journal.flush_if_unsure();
             }
@@ -120,13 +120,13 @@ impl Replicas {
 
     /// Removes segment files and partition folders whose time has come.
     pub fn remove_deleted(&self, now: Now) {
-        for partition in self.all() {
+        for partition in self.responding() {
             if let Ok(Err(error)) = partition.maintain(|log, _| log.remove_deleted(now.mono)) {
                 tracing::warn!(partition = %partition.name(), %error, "files not removed");
                 partition.note(&error);
             }
         }
-        for directory in self.directories.all().iter().filter(|dir| dir.is_online()) {
+        for directory in self.directories.all().iter().filter(|dir| dir.responds()) {
             for path in directory.take_removals() {
                 match self.fs.remove_dir_all(&path) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -142,7 +142,14 @@ impl Replicas {
     /// Writes from where each log would have to be examined after a crash, with a snapshot of its
     /// producers, so that neither costs much.
     pub fn checkpoint_recovery_points(&self) {
-        for partition in self.all() {
+        // Decided once: a directory that was skipped must not be noted as recovered.
+        let responding = self.directories.all().iter().filter(|dir| dir.responds());
+        let responding: Vec<_> = responding.map(|dir| dir.id()).collect();
+        self.checkpoint_recovery_points_of(|dir| responding.contains(&dir.id()));
+    }
+
+    fn checkpoint_recovery_points_of(&self, wanted: impl Fn(&Directory) -> bool + Copy) {
+        for partition in self.responding() {
             let taken = partition.maintain(|log, _| match log.producer_snapshot_due() {
                 true => log.take_producer_snapshot(),
                 false => Ok(()),
@@ -152,11 +159,12 @@ impl Replicas {
                 partition.note(&error);
             }
         }
-        self.write_recovery_points();
-        self.checkpoint(CheckpointKind::Replication, |placed| {
+        self.write_recovery_points(wanted);
+        self.checkpoint(CheckpointKind::Replication, wanted, |placed| {
             Some(placed.partition.high_watermark())
         });
-        for directory in self.directories.all().iter().filter(|dir| dir.is_online()) {
+        for directory in self.directories.all().iter().filter(|dir| dir.is_online() && wanted(dir))
+        {
             if let Err(error) = directory.log_dir().note_recovered() {
                 tracing::warn!(%error, "the boot is not noted");
             }
@@ -169,11 +177,12 @@ impl Replicas {
         here.map(|it| Arc::clone(&it.partition)).collect()
     }
 
-    fn write_recovery_points(&self) {
-        for directory in self.directories.all().iter().filter(|dir| dir.is_online()) {
+    fn write_recovery_points(&self, wanted: impl Fn(&Directory) -> bool) {
+        for directory in self.directories.all().iter().filter(|dir| dir.is_online() && wanted(dir))
+        {
             save_epochs(directory, self.partitions_in(directory));
         }
-        self.checkpoint(CheckpointKind::RecoveryPoint, |placed| {
+        self.checkpoint(CheckpointKind::RecoveryPoint, wanted, |placed| {
             placed.partition.inspect(|log, _| vouched(log)).ok()
         });
     }
@@ -182,23 +191,35 @@ impl Replicas {
     /// after a crash, and what it never had would count as lost.
     pub(super) fn forget_namesake(&self, directory: &Directory, name: &TopicPartition) {
         if directory.has_checkpoint(name) {
-            self.write_recovery_points();
-            self.checkpoint_log_starts();
+            // Also if it hangs: the new log must not exist before this is written.
+            self.write_recovery_points(|other| other.id() == directory.id());
+            self.write_log_starts(|other| other.id() == directory.id());
         }
     }
 
     /// Writes log starts that DeleteRecords moved beyond their segments.
     pub fn checkpoint_log_starts(&self) {
-        self.checkpoint(CheckpointKind::LogStart, |placed| {
+        self.write_log_starts(Directory::responds);
+    }
+
+    pub(super) fn write_log_starts(&self, wanted: impl Fn(&Directory) -> bool) {
+        self.checkpoint(CheckpointKind::LogStart, wanted, |placed| {
             let start = placed.partition.watermarks().local_start;
             (start > Offset::ZERO).then_some(start)
         });
     }
 
     /// Of logs that are not open yet, the file goes on to say what it said.
-    fn checkpoint(&self, kind: CheckpointKind, value: impl Fn(&Placed) -> Option<Offset>) {
-        for directory in self.directories.all().iter().filter(|dir| dir.is_online()) {
-            let partitions = self.partitions.read();
+    fn checkpoint(
+        &self,
+        kind: CheckpointKind,
+        wanted: impl Fn(&Directory) -> bool,
+        value: impl Fn(&Placed) -> Option<Offset>,
+    ) {
+        for directory in self.directories.all().iter().filter(|dir| dir.is_online() && wanted(dir))
+        {
+            // A copy: `value` takes locks that a hanging disk may keep.
+            let partitions = self.partitions.read().clone();
             let mut offsets = directory.noted(kind);
             offsets.retain(|name, _| directory.holds(name) && !partitions.contains_key(name));
             let here = partitions.iter().filter(|(_, it)| it.directory.id() == directory.id());
@@ -216,8 +237,9 @@ impl Replicas {
         for directory in [to, from] {
             self.write(directory, CheckpointKind::Cleaner, &directory.all_cleaned());
         }
-        self.checkpoint_log_starts();
-        self.checkpoint_recovery_points();
+        let wanted = |dir: &Directory| [from.id(), to.id()].contains(&dir.id());
+        self.write_log_starts(wanted);
+        self.checkpoint_recovery_points_of(wanted);
     }
 
     pub(super) fn write(

@@ -10,8 +10,8 @@ use std::sync::{Arc, OnceLock};
 
 use super::boot;
 use super::space::SpaceGuard;
-use crate::fs::{FileSystem, is_out_of_descriptors};
 use crate::activity::DiskActivity;
+use crate::fs::{FileSystem, is_out_of_descriptors};
 
 /// The health of one log directory, shared by everything that works in it. A look at it is one
 /// load.

@@ -16,12 +16,12 @@ use ottla_coordinator::shard::{
     Effects, Producer, ReplyToken, Shard, ShardRecord, TransactionMarker, Unserved,
 };
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, ProducerId};
+use ottla_replication::lock::{Mutex, MutexGuard};
 use ottla_replication::partition::{Partition, PartitionError, SubmittedBatch};
 use ottla_replication::raft::Group;
 use ottla_replication::wait::Countdown;
 use ottla_storage::log::{LeaderAppend, LeaderBatch};
 use ottla_storage::producer_state::AppendOrigin;
-use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use self::batches::{AppendFailure, batch, chunks, marker_batch};
@@ -255,6 +255,11 @@ impl<S: Shard> Driver<S> {
     /// Reads the shard, if there is one.
     pub(super) fn inspect<T>(&self, look: impl FnOnce(&S) -> T) -> Option<T> {
         self.state.lock().shard.as_ref().map(look)
+    }
+
+    /// The same, unless a hanging disk keeps the shard locked.
+    pub(super) fn try_inspect<T>(&self, look: impl FnOnce(&S) -> T) -> Option<T> {
+        self.state.lock_unless(|| self.place.partition.is_suspended())?.shard.as_ref().map(look)
     }
 
     fn run(&self, now: Now, step: impl FnOnce(&mut S) -> Effects<S::Reply, S::Order>) {

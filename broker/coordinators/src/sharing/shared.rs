@@ -10,6 +10,7 @@ use ottla_platform::error::KafkaError;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Offset};
 use ottla_replication::home::Home;
+use ottla_replication::lock::{Mutex, MutexGuard};
 use ottla_replication::partition::{Partition, PartitionError, PartitionRead, ReadPlan};
 use ottla_replication::wait::Watch;
 use ottla_share::partition::{
@@ -17,7 +18,6 @@ use ottla_share::partition::{
 };
 use ottla_share::state::SharePartitionKey;
 use ottla_storage::{LogSlice, MinOneBatch, ReadError};
-use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::keeper::Keeper;

@@ -96,7 +96,9 @@ impl ReadAhead {
     /// Reads off this thread.
     pub(super) fn begin(&mut self, wanted: Vec<Wanted>) {
         if !wanted.is_empty() {
-            self.reading = Some(tokio::task::spawn_blocking(move || fill_cache(wanted)));
+            self.reading = Some(tokio::task::spawn_blocking(move || {
+                ottla_replication::workers::outside(|| fill_cache(wanted))
+            }));
         }
     }
 }

@@ -172,7 +172,7 @@ fn find(
     }
     let partition = match limits.replica {
         Replica::Leader => topic.led(key.partition),
-        Replica::Any => topic.partition(key.partition),
+        Replica::Any => topic.serving(key.partition),
     }
     .map_err(|none| none.code())?;
     // A replica without a leader may be behind what was read before: who asks finds the next one.

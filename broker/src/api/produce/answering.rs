@@ -18,7 +18,7 @@ use ottla_storage::AppendInfo;
 use super::appending::Commits;
 use super::copies::Copies;
 use super::leaders::Leaders;
-use super::refusal::Refusal;
+use super::refusal::{Refusal, log_start};
 use super::underway::{Acks, Records, Stage, Topic, Underway};
 use crate::api::handler::{Answer, Reply, RequestContext};
 use crate::cluster::succession::known;
@@ -31,6 +31,9 @@ const CURRENT_LEADER_FROM: i16 = 10;
 /// Kafka's single replica has records the moment that they are appended, whatever time the client gives.
 /// Where a flush comes first, the client would send them again if it gives less than a disk needs.
 const FLUSH_WITHIN: Duration = Duration::from_secs(10);
+
+/// How often a waiting request checks that this broker still leads.
+const CHECK_LEADER_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) fn answered(
     ctx: &RequestContext,
@@ -56,7 +59,7 @@ pub(super) fn answered(
                 copied(&ctx, &topics).await;
                 successors(&ctx, &topics).await;
             } => {}
-            () = over(timeout) => {}
+            () = deadline(&ctx, &topics, timeout) => {}
         }
         tokio::select! {
             biased;
@@ -65,6 +68,25 @@ pub(super) fn answered(
         }
         respond(&ctx, topics, acks)
     })
+}
+
+/// Completes after `timeout`. Meanwhile it ends the wait for partitions that this broker no longer leads: a
+/// replica that is blocked by its disk cannot do so itself.
+async fn deadline(ctx: &RequestContext, topics: &[Topic], timeout: Duration) {
+    let (clock, end) = (&ctx.services.clock, ctx.now.mono.plus(timeout));
+    let mut now = ctx.now.mono;
+    while now < end {
+        clock.sleep_until(end.min(now.plus(CHECK_LEADER_EVERY))).await;
+        now = clock.now().mono;
+        for of in topics.iter().flat_map(|topic| &topic.partitions) {
+            if let Stage::Submitted(partition, submission, _) = &of.stage
+                && partition.is_suspended()
+                && !partition.is_leader()
+            {
+                submission.abandon();
+            }
+        }
+    }
 }
 
 /// With acks=0 the only way to tell a client of an error is to close the connection.
@@ -185,7 +207,7 @@ fn submitted(
                 .map_or(Ok(info), |code| Err(code.into()))
         }
         Outcome::Appended(info) if acks != Acks::All => Ok(info),
-        Outcome::Refused(error) => Err(Refusal::of_log(&error, partition.watermarks().log_start)),
+        Outcome::Refused(error) => Err(Refusal::of_log(&error, log_start(partition))),
         Outcome::Appended(_) | Outcome::Pending => Err(ErrorCode::RequestTimedOut.into()),
         Outcome::NotLeader | Outcome::Unknown(_) => {
             Err(offline_or(partition, ErrorCode::NotLeaderOrFollower).into())

@@ -6,15 +6,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_protocol::records::validate;
 use ottla_replication::partition::{Partition, SubmittedBatch, Until};
 use ottla_replication::wait::Countdown;
 use ottla_storage::flush::Left;
 use ottla_storage::{AppendOrigin, LeaderAppend, LeaderBatch};
 
 use super::copies::Copies;
+use super::cost::Cost;
 use super::leaders::enough_replicas;
-use super::refusal::Refusal;
+use super::refusal::{Refusal, log_start};
 use super::underway::{Acks, Records, Stage, Underway};
 use crate::api::handler::RequestContext;
 use crate::metadata::topics::TopicEntry;
@@ -27,9 +27,9 @@ pub(super) struct Commits {
     pub(super) replicated: Arc<Countdown>,
 }
 
-pub(super) fn appended(ctx: &RequestContext, request: &mut Underway) -> Commits {
+pub(super) fn appended(ctx: &RequestContext, request: &mut Underway, cost: Cost) -> Commits {
     let commits = Commits { flushed: Countdown::held(), replicated: Countdown::held() };
-    let mut sending = Sending { ctx, acks: request.acks, commits: &commits, left: None };
+    let mut sending = Sending { ctx, acks: request.acks, commits: &commits, left: None, cost };
     for topic in &mut request.topics {
         let Some(entry) = &topic.entry else { continue };
         for of in &mut topic.partitions {
@@ -56,6 +56,7 @@ pub(super) fn appended(ctx: &RequestContext, request: &mut Underway) -> Commits 
 struct Sending<'a> {
     ctx: &'a RequestContext,
     acks: Acks,
+    cost: Cost,
     commits: &'a Commits,
     /// The flush that this request sees to.
     left: Option<Left>,
@@ -73,11 +74,13 @@ impl Sending<'_> {
             enough_replicas(ctx, topic, index)?;
         }
         // Kafka tells where the log starts when it was the log that refused the records.
-        let log_start = || partition.watermarks().log_start;
+        let log_start = || log_start(partition);
         partition
             .admit_produce(records.len())
             .map_err(|error| Refusal::of_log(&error, log_start()))?;
-        let batch = validate(records, topic.rules_for(ctx.version), ctx.now.wall)
+        let batch = self
+            .cost
+            .validate(records, topic.rules_for(ctx.version), ctx.now.wall)
             .map_err(|error| Refusal::of_batch(&error, log_start()))?;
         let count = u64::try_from(batch.records_count()).unwrap_or(0);
         let (batch, frame_bytes) = (LeaderBatch::from(batch), ctx.frame_bytes);

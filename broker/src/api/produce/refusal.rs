@@ -9,7 +9,7 @@ use kafka_protocol::messages::produce_response::{
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
 use ottla_protocol::records::ValidationError;
-use ottla_replication::partition::PartitionError;
+use ottla_replication::partition::{Partition, PartitionError};
 
 use crate::api::wire;
 use crate::platform::error::KafkaError;
@@ -96,4 +96,9 @@ impl From<ErrorCode> for Refusal {
     fn from(code: ErrorCode) -> Self {
         Self { code, message: None, records: Vec::new(), log_start: None }
     }
+}
+
+/// The log start offset for a refusal; unknown while the disk hangs.
+pub(super) fn log_start(partition: &Partition) -> Offset {
+    if partition.responds() { partition.watermarks().log_start } else { Offset::NONE }
 }

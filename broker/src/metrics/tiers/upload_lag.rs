@@ -41,7 +41,9 @@ fn topics(services: &Services) -> Vec<TopicLag> {
     let mut topics = Vec::new();
     for topic in services.topics.all() {
         let Some(tier) = topic.config.tier.filter(|tier| !tier.is_read_only) else { continue };
-        let led = topic.partitions().filter(|(_, partition)| partition.is_leader());
+        let led = topic
+            .partitions()
+            .filter(|(_, partition)| partition.is_leader() && partition.responds());
         let lags: Vec<_> =
             led.filter_map(|(_, partition)| partition.upload_lag(now).ok()).collect();
         let Some(oldest) = lags.iter().map(|lag| lag.age).max() else { continue };

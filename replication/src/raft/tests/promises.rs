@@ -150,7 +150,7 @@ async fn deleted_before_a_crash(seed: u64, purged: bool) -> Offset {
         append(&log, &flusher, log_start(6, 3)).await;
         apply(&log, 0).await;
         assert_eq!(log_start_of(&log), Offset(3));
-        log.anchor(&mut log.applied.lock());
+        log.anchor();
         if purged {
             let last = log.with_map(|map| map.log_id(6)).unwrap();
             flushed(&flusher, log.purge(&last)).await.unwrap();

@@ -279,7 +279,7 @@ async fn write_on(fs: &SimFileSystem, durable: &mut u64) -> Result<(), String> {
         let applied = log.with_map(|map| map.entry(index)).map(|entry| Ok((entry, None)));
         let mut machine = StateMachine::new(Arc::clone(&log));
         machine.apply(stream::iter(applied)).await.map_err(|error| text(&error))?;
-        log.anchor(&mut log.applied.lock());
+        log.anchor();
     }
     Ok(())
 }

@@ -24,6 +24,7 @@ mod quotas;
 mod replicas;
 mod security;
 mod shares;
+mod stalls;
 mod streams;
 mod succession;
 mod tiers;

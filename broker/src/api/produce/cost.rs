@@ -1,0 +1,129 @@
+//! The CPU time that validating a request's batches takes.
+//!
+//! Owns: the estimate, and that expensive validation leaves the runtime's worker. Never: changes its result.
+
+use bytes::Bytes;
+use ottla_protocol::model::{Timestamp, Uuid};
+use ottla_protocol::records::validate::TopicCompression;
+use ottla_protocol::records::{
+    BatchHeader, Codec, ValidatedBatch, ValidationError, ValidationRules, validate,
+};
+use ottla_replication::workers;
+
+use super::underway::Underway;
+
+/// What one request may spend on a worker, in nanoseconds by the estimates below.
+const WORKER_BUDGET: usize = 10_000_000;
+/// How far compressed records usually expand.
+const USUAL_EXPANSION: usize = 8;
+
+/// Where the batches of a request are validated.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Cost {
+    estimate: usize,
+    /// The most expensive recompression, and its topic.
+    recompression: Option<(usize, Uuid)>,
+}
+
+impl Cost {
+    pub(super) fn of(request: &Underway, version: i16) -> Self {
+        let mut cost = Self::default();
+        for topic in &request.topics {
+            let Some(entry) = &topic.entry else { continue };
+            for records in topic.partitions.iter().filter_map(|of| of.untouched()) {
+                cost.add(records, entry.rules_for(version), entry.id);
+            }
+        }
+        cost
+    }
+
+    fn add(&mut self, records: &[u8], rules: &ValidationRules, topic: Uuid) {
+        let codec = BatchHeader::parse(records).ok().and_then(|header| header.attributes.codec());
+        let Some(source) = codec else { return };
+        // Nanoseconds for an uncompressed byte.
+        let (expansion, decode) = match source {
+            Codec::None => (1, 0),
+            Codec::Gzip => (USUAL_EXPANSION, 3),
+            Codec::Snappy | Codec::Lz4 | Codec::Zstd => (USUAL_EXPANSION, 1),
+        };
+        let encode = match rules.compression {
+            TopicCompression::Fixed(target) if target.codec() != source => match target.codec() {
+                Codec::None | Codec::Snappy | Codec::Lz4 => 4,
+                Codec::Zstd if target.level() <= 3 => 10,
+                // Setting up the encoder alone takes many milliseconds.
+                Codec::Zstd if target.level() > 9 => WORKER_BUDGET,
+                Codec::Gzip | Codec::Zstd => 100,
+            },
+            _ => 0,
+        };
+        let estimate = records.len().saturating_mul(expansion * (decode + encode));
+        self.estimate = self.estimate.saturating_add(estimate);
+        if encode > 0 {
+            self.recompression = self.recompression.max(Some((estimate, topic)));
+        }
+    }
+
+    /// The topic in whose queue the request waits first, if it needs an expensive recompression.
+    pub(super) fn queue(self) -> Option<Uuid> {
+        self.recompression.filter(|_| self.estimate > WORKER_BUDGET).map(|(_, topic)| topic)
+    }
+
+    /// Validates one of the request's batches.
+    pub(super) fn validate(
+        self,
+        records: &Bytes,
+        rules: &ValidationRules,
+        now: Timestamp,
+    ) -> Result<ValidatedBatch, ValidationError> {
+        let Some(headroom) = WORKER_BUDGET.checked_div(self.estimate) else {
+            return validate(records, rules, now);
+        };
+        if headroom > 0 {
+            // Only decompression shows how far a batch expands: it stops at twice its share of the budget.
+            let share = records.len().saturating_mul(2 * USUAL_EXPANSION * headroom);
+            let expanded_bytes_max = rules.expanded_bytes_max.min(share);
+            let bounded = ValidationRules { expanded_bytes_max, ..*rules };
+            // Any error is found again under the topic's own rules, which decide the client's response.
+            if let Ok(batch) = validate(records, &bounded, now) {
+                return Ok(batch);
+            }
+        }
+        workers::computing(|| validate(records, rules, now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
+
+    use super::*;
+
+    fn costed(bytes: usize, codec: Codec, rules: &ValidationRules) -> (Bytes, Cost) {
+        let (mut batch, value) = (BatchBuilder::new(Compression::new(codec, None)), vec![0; bytes]);
+        batch.push(NewRecord { value: Some(&value), ..NewRecord::at(Timestamp(0)) }).unwrap();
+        let (batch, mut cost) = (batch.build().unwrap(), Cost::default());
+        cost.add(&batch, rules, Uuid::nil());
+        (batch, cost)
+    }
+
+    #[test]
+    fn only_expensive_recompression_is_queued() {
+        let is_queued = |bytes, source, target, level| {
+            let compression = TopicCompression::Fixed(Compression::new(target, level));
+            let rules = ValidationRules { compression, ..ValidationRules::default() };
+            costed(bytes, source, &rules).1.queue().is_some()
+        };
+        assert!(is_queued(100, Codec::None, Codec::Zstd, Some(19)));
+        assert!(is_queued(1 << 20, Codec::None, Codec::Gzip, None));
+        assert!(!is_queued(16 << 10, Codec::None, Codec::Gzip, None));
+        assert!(!is_queued(1 << 20, Codec::Zstd, Codec::Zstd, Some(19)));
+    }
+
+    #[test]
+    fn a_batch_that_expands_beyond_the_workers_budget_is_accepted() {
+        let rules = ValidationRules::default();
+        let (batch, cost) = costed(3 * WORKER_BUDGET, Codec::Zstd, &rules);
+        assert!(cost.estimate < WORKER_BUDGET);
+        cost.validate(&batch, &rules, Timestamp(0)).unwrap();
+    }
+}

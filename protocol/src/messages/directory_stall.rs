@@ -1,0 +1,28 @@
+//! Ottla's tagged field in DescribeLogDirs for a log directory that hangs or is very slow.
+//!
+//! Owns: its tag and its one byte. Kafka's error code would say that the directory has failed for good.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DirectoryStall {
+    Slow = 1,
+    Hanging = 2,
+}
+
+impl DirectoryStall {
+    const TAG: i32 = 10_100;
+
+    /// Adds it to the tagged fields of a directory's result.
+    pub fn write(self, fields: &mut BTreeMap<i32, Bytes>) {
+        fields.insert(Self::TAG, Bytes::copy_from_slice(&[self as u8]));
+    }
+
+    #[must_use]
+    pub fn read(fields: &BTreeMap<i32, Bytes>) -> Option<Self> {
+        let byte = *fields.get(&Self::TAG)?.first()?;
+        [Self::Slow, Self::Hanging].into_iter().find(|stall| *stall as u8 == byte)
+    }
+}

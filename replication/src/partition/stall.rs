@@ -1,0 +1,99 @@
+//! A partition whose disk hangs.
+//!
+//! Owns: whether the replica is suspended, and the ways to ask it that do not wait for that disk. Never:
+//! judges the disk (`replicas/stalls`). Invariant: suspending and resuming wait for no lock that is held
+//! across a file operation, and change nothing on the disk.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+
+use ottla_config::topic::Durability;
+use ottla_storage::PartitionLog;
+use ottla_storage::activity::DiskActivity;
+use parking_lot::MutexGuard;
+
+use super::{Partition, PartitionError, State, Watermarks};
+
+/// A lock that is taken at this many samples in a row is held by a thread that waits for the disk.
+const LOCKED_SAMPLES: u8 = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct Stall {
+    suspended: AtomicBool,
+    locked_samples: AtomicU8,
+}
+
+impl Partition {
+    /// The replica takes no requests until its disk responds again.
+    #[must_use]
+    pub fn is_suspended(&self) -> bool {
+        self.stall.suspended.load(Ordering::Acquire)
+    }
+
+    /// As [`Self::inspect`], but gives up when the replica is suspended.
+    ///
+    /// # Errors
+    /// The partition is suspended, offline or deleted.
+    pub fn try_inspect<T>(
+        &self,
+        look: impl FnOnce(&PartitionLog, Watermarks) -> T,
+    ) -> Result<T, PartitionError> {
+        let state = self.lock_unless_suspended()?;
+        self.check_readable(&state)?;
+        Ok(look(&state.log, state.marks()))
+    }
+
+    /// Waits until the partition's lock is free; false if the replica is suspended instead.
+    #[must_use]
+    pub fn responds(&self) -> bool {
+        !self.is_suspended() && self.lock_unless_suspended().is_ok()
+    }
+
+    pub(super) fn lock_unless_suspended(&self) -> Result<MutexGuard<'_, State>, PartitionError> {
+        self.state.lock_unless(|| self.is_suspended()).ok_or_else(|| match self.group() {
+            Some(_) => PartitionError::NotLeader(self.name.clone()),
+            None => PartitionError::Suspended(self.name.clone()),
+        })
+    }
+
+    pub(crate) fn disk(&self) -> Arc<DiskActivity> {
+        Arc::clone(self.state.lock().home.health.activity())
+    }
+
+    /// Whether commits wait for syncs; `None` while the lock is taken.
+    pub(crate) fn needs_syncs(&self) -> Option<bool> {
+        Some(self.state.try_lock()?.durability != Durability::PageCache)
+    }
+
+    /// Called at each sample while the disk hangs. If `only_syncs` do, a replica goes on that needs none, or
+    /// that no other can replace.
+    pub(crate) fn disk_hangs(&self, only_syncs: bool) {
+        let (needs_syncs, samples) = (self.needs_syncs(), &self.stall.locked_samples);
+        let before = samples.load(Ordering::Relaxed);
+        let locked = if needs_syncs.is_none() { before.saturating_add(1) } else { 0 };
+        samples.store(locked, Ordering::Relaxed);
+        let group = self.group().filter(|group| group.is_replaceable());
+        if only_syncs && locked < LOCKED_SAMPLES && (group.is_none() || needs_syncs != Some(true)) {
+            return;
+        }
+        if let Some(group) = group {
+            group.abdicate();
+        }
+        self.stall.suspended.store(true, Ordering::Release);
+    }
+
+    /// The disk responds again.
+    pub(crate) fn resume(&self) {
+        self.stall.locked_samples.store(0, Ordering::Relaxed);
+        self.stall.suspended.store(false, Ordering::Release);
+    }
+
+    /// This replica no longer leads. If the lock is taken, waiting requests find that out by themselves.
+    pub(crate) fn forget_leader(&self) {
+        if self.leader.lock().take_if(|leader| *leader == self.node).is_some()
+            && let Some(state) = self.state.try_lock()
+        {
+            self.release_waiters(state);
+        }
+    }
+}
