@@ -354,6 +354,7 @@ impl Restarts {
         mut random: impl FnMut(u64) -> u64,
     ) -> Vec<GroupId> {
         let bounds = (settings.restart_min, settings.restart_max);
+        let stopped: BTreeSet<&GroupId> = stopped.iter().collect();
         // One that runs again is kept for a while: when it stops at once, the pause goes on growing.
         let forget_after = settings.restart_max * 2;
         self.attempts

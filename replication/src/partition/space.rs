@@ -13,9 +13,10 @@ impl Partition {
     /// Accounts for a producer's batch. It comes before Raft, where even a refused batch takes an entry.
     ///
     /// # Errors
-    /// The disk is full.
+    /// The disk is full, or hangs.
     pub fn admit_produce(&self, bytes: usize) -> Result<(), PartitionError> {
-        let admitted = self.state.lock().home.health.space().admit(Writer::Producer, bytes);
+        let admitted =
+            self.lock_unless_suspended()?.home.health.space().admit(Writer::Producer, bytes);
         admitted.map_err(|error| AppendError::DiskFull(error).into())
     }
 

@@ -4,11 +4,17 @@
 //! commits. Never: what is committed.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use ottla_protocol::model::{NodeId, Offset};
 
 use super::{FollowerProgress, Group};
+use crate::peer::GroupRpc as _;
+
+/// After this, a leader that abdicated ends its term itself and may stand again. Its followers cannot elect
+/// another if one of them is down and the other lacks entries.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Group {
     /// The voters that have everything below `at` on their disks, as far as this leader knows, itself
@@ -46,7 +52,12 @@ impl Group {
 
     /// Gives up leadership, if this replica has it. Does not wait for the disk.
     pub(crate) fn abdicate(&self) {
-        self.log.abdicate();
+        let Some(epoch) = self.log.abdicate() else { return };
+        let step_down = self.step_down(epoch);
+        self.runtime.spawn(async move {
+            tokio::time::sleep(SUCCESSOR_TIMEOUT).await;
+            step_down.await;
+        });
     }
 
     /// This replica leads, and the others can elect a leader and commit without it.

@@ -26,7 +26,7 @@ use ottla_storage::flush::{FlushJob, FlushTarget, FlushTicket};
 use ottla_storage::fs::{File, FileSystem, OpenMode, is_out_of_descriptors};
 use ottla_storage::log_dir::{SpaceGuard, is_disk_fault};
 use ottla_turns::lock::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 pub(super) use anchors::ANCHOR_GAP;
 pub use record::{Departure, Identity, Point, Record, Recordless, RecordlessKind};
@@ -93,6 +93,9 @@ struct Inner {
     failed: Option<io::ErrorKind>,
 }
 
+/// A request to thousands of idle groups would renew so many leases at once that each lapses before it is used.
+const RENEWALS_MAX: usize = 128;
+
 /// A log directory's journal.
 pub struct Journal {
     fs: Arc<dyn FileSystem>,
@@ -100,6 +103,8 @@ pub struct Journal {
     home: Home,
     ticket: FlushTicket,
     inner: Mutex<Inner>,
+    /// Bounds the lease renewals of the groups on this disk. Per disk, because a paused group keeps its permit.
+    pub(super) renewals: Semaphore,
 }
 
 impl fmt::Debug for Journal {
@@ -175,6 +180,7 @@ impl Journal {
             home,
             ticket: FlushTicket::new(),
             inner: Mutex::new(inner),
+            renewals: Semaphore::new(RENEWALS_MAX),
         }))
     }
 
@@ -195,7 +201,8 @@ impl Journal {
         group: GroupId,
         is_before: impl Fn(&Point) -> bool,
     ) -> Option<Point> {
-        let inner = self.inner.lock();
+        // The election driver asks, and must not wait for a disk.
+        let inner = self.inner.lock_unless(|| self.home.health.activity().is_overdue())?;
         let anchors = inner.state.group(group)?.anchors.iter();
         anchors.map(|(&index, &(term, end))| Point { index, term, end }).rfind(is_before)
     }

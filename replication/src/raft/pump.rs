@@ -135,6 +135,7 @@ impl Pump {
             }
             // The leader of an idle group has no lease: it asks its followers whether it still leads.
             tried = true;
+            let _permit = self.log.journal.renewals.acquire().await;
             let asked = self.raft.get_read_log_id(ReadPolicy::ReadIndex);
             match tokio::time::timeout(self.patience, asked).await {
                 Ok(Ok(_)) => {}

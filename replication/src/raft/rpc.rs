@@ -220,6 +220,9 @@ impl GroupRpc for Group {
     }
 
     fn peer_up(&self, node: NodeId) -> futures_util::future::BoxFuture<'static, ()> {
+        if Self::leadership(self).leader != Some(self.replica()) {
+            return Box::pin(std::future::ready(()));
+        }
         let (raft, id) = (self.raft.clone(), self.id());
         let members = self.membership();
         let replicas: Vec<ReplicaId> =

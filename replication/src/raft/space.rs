@@ -48,6 +48,7 @@ impl GroupLog {
     fn has_entry(&self, entry: &Entry) -> bool {
         self.with_map(|map| {
             map.purged().is_some_and(|purged| entry.index <= purged.index)
+                || map.is_cold(entry.index)
                 || map.point(entry.index).is_some_and(|point| point.term == entry.term.term)
         })
     }

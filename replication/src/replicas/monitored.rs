@@ -173,7 +173,7 @@ impl File for MonitoredFile {
         run(&self.disk, Kind::Access, || self.inner.read_bytes_at(position, len))
     }
 
-    fn os_file(&self) -> Option<&std::fs::File> {
+    fn os_file(&self) -> Option<Arc<std::fs::File>> {
         self.inner.os_file()
     }
 }

@@ -29,6 +29,10 @@ impl Replicas {
         online.map(|directory| &**directory.log_dir().health())
     }
 
+    fn responding_health(&self) -> impl Iterator<Item = &DirHealth> {
+        self.online_health().filter(|health| !health.activity().is_overdue())
+    }
+
     /// Applies `ottla.log.dir.min.free.bytes`.
     pub fn set_min_free(&self, bytes: Option<u64>) {
         self.online_health().for_each(|health| health.space().set_min_free(bytes));
@@ -36,12 +40,12 @@ impl Replicas {
 
     /// Measures every disk, and maintains its reserve file.
     pub fn refresh_space(&self) {
-        self.online_health().for_each(|health| health.space().refresh());
+        self.responding_health().for_each(|health| health.space().refresh());
     }
 
     /// Deleting segments first writes a little: a new segment, a producer snapshot.
     pub fn make_room_to_delete(&self) {
-        for health in self.online_health().filter(|of| of.space().level() == SpaceLevel::Full) {
+        for health in self.responding_health().filter(|of| of.space().level() == SpaceLevel::Full) {
             health.space().make_room(0);
         }
     }

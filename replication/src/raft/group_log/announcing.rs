@@ -7,6 +7,8 @@
 //! lease, the driver withdraws its claim, and the followers elect. It never resumes in that term, because
 //! its clients were told that their writes are in doubt, and only a new term decides them.
 
+use ottla_protocol::model::LeaderEpoch;
+
 use super::GroupLog;
 
 impl GroupLog {
@@ -20,15 +22,17 @@ impl GroupLog {
     }
 
     /// If this replica leads, it reports no leader for the rest of the term. Waits neither for `telling` nor
-    /// for the partition's lock.
-    pub(in crate::raft) fn abdicate(&self) {
+    /// for the partition's lock. Returns the epoch that it gave up.
+    pub(in crate::raft) fn abdicate(&self) -> Option<LeaderEpoch> {
         let mut role = self.role.lock();
         if role.told.leader != Some(self.me) || role.has_abdicated() {
-            return;
+            return None;
         }
-        role.abdicated = Some(role.told.epoch);
+        let epoch = role.told.epoch;
+        role.abdicated = Some(epoch);
         drop(role);
         self.tell_listeners();
+        Some(epoch)
     }
 
     fn tell_listeners(&self) {
