@@ -127,7 +127,9 @@ async fn periodic(upkeep: Arc<Upkeep>, schedule: Schedule, step: Step) {
         tokio::select! {
             biased;
             () = &mut run => {}
-            () = new_hang(&upkeep.replicas, hanging), if schedule.may_overlap => drop(blocked.spawn(run)),
+            () = new_hang(&upkeep.replicas, hanging), if schedule.may_overlap => {
+                blocked.spawn(run);
+            }
         }
         while blocked.try_join_next().is_some() {}
     }

@@ -79,7 +79,7 @@ impl Group {
     pub async fn replicated(&self, at: Offset, copies: usize) {
         let mut metrics = self.raft().metrics();
         while self.leadership().leader == Some(self.replica()) && self.copies(at) < copies {
-            if metrics.changed().await.is_err() {
+            if !matches!(self.unless_suspended(metrics.changed()).await, Ok(Ok(()))) {
                 return;
             }
         }

@@ -474,7 +474,8 @@ impl Group {
         }
         if offset > marks.log_start {
             self.renewed().await?;
-            let written = self.raft.client_write(Batch::LogStart(offset)).await;
+            let written =
+                self.unless_suspended(self.raft.client_write(Batch::LogStart(offset))).await?;
             written.map_err(|error| self.refused(&error))?;
         }
         Ok(self.log.partition.watermarks().log_start)
@@ -486,10 +487,25 @@ impl Group {
     /// # Errors
     /// Not the leader, or a majority does not say so within a lease's time.
     pub async fn confirm(&self) -> Result<(), GroupError> {
-        match self.raft.get_read_log_id(openraft::ReadPolicy::LeaseRead).await {
+        let asked = self.raft.get_read_log_id(openraft::ReadPolicy::LeaseRead);
+        match self.unless_suspended(asked).await? {
             Ok(_) => Ok(()),
             Err(_) => self.renewed().await,
         }
+    }
+
+    /// Waits for the Raft core on behalf of a client. The core of a suspended replica does not respond.
+    pub(super) async fn unless_suspended<T>(
+        &self,
+        response: impl Future<Output = T>,
+    ) -> Result<T, GroupError> {
+        let mut response = std::pin::pin!(response);
+        while !self.partition().is_suspended() {
+            if let Ok(response) = tokio::time::timeout(self.lease, &mut response).await {
+                return Ok(response);
+            }
+        }
+        Err(GroupError::NotLeader(self.id()))
     }
 
     /// Makes sure that a write is not refused for a lapsed lease.

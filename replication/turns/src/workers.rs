@@ -13,7 +13,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_storage::activity::InFlight;
 use parking_lot::Mutex;
@@ -91,7 +91,7 @@ impl Workers {
     fn watch(&self, runtime: &Handle, ended: &mpsc::Receiver<()>) {
         let metrics = runtime.metrics();
         let mut parks = vec![0; metrics.num_workers()];
-        let (mut interval, mut overdue, mut cautious_until) = (CHECK_IDLE, 0_u32, Instant::now());
+        let (mut interval, mut overdue, mut caution) = (CHECK_IDLE, 0_u32, Duration::ZERO);
         while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
             let (mut is_awake, mut stays_awake) = (false, false);
             for (worker, before) in parks.iter_mut().enumerate() {
@@ -105,11 +105,11 @@ impl Workers {
                 drop(runtime.spawn(async {}));
             }
             overdue = if self.inline.sample() { overdue.saturating_add(1) } else { 0 };
-            let now = Instant::now();
+            caution = caution.saturating_sub(interval);
             if overdue >= MOVE_AFTER_CHECKS {
-                cautious_until = now + CAUTION;
+                caution = CAUTION;
             }
-            let is_cautious = overdue >= MOVE_AFTER_CHECKS / 2 || now < cautious_until;
+            let is_cautious = overdue >= MOVE_AFTER_CHECKS / 2 || !caution.is_zero();
             self.cautious.store(is_cautious, Ordering::Relaxed);
             if overdue == MOVE_AFTER_CHECKS {
                 self.movables.move_all(runtime);
@@ -231,7 +231,8 @@ mod tests {
         let last_done = done.clone();
         runtime.spawn(movable::movable(async move {
             last_done.send(()).unwrap();
-            last_done.send(last.await.unwrap()).unwrap();
+            last.await.unwrap();
+            last_done.send(()).unwrap();
         }));
         finished.recv_timeout(LIMIT).unwrap();
         runtime.spawn(movable::with_turns(async move {
@@ -240,7 +241,8 @@ mod tests {
                 wake_last.send(()).unwrap();
                 file_operation(false, || hanging.recv().is_ok())
             }));
-            done.send(host.await.unwrap()).unwrap();
+            host.await.unwrap();
+            done.send(()).unwrap();
         }));
         (0..2).for_each(|_| finished.recv_timeout(LIMIT).unwrap());
     }
