@@ -198,8 +198,8 @@ impl Peers {
         link::answer(waiting).await
     }
 
-    /// As [`Self::call`], for a request that may be repeated: it ends early when the peer is down, so that the
-    /// caller can ask the peer's successor.
+    /// As [`Self::call`], for a request that may be repeated: it ends early when the peer is down, so that
+    /// the caller can ask the peer's successor.
     ///
     /// # Errors
     /// As [`Self::call`].

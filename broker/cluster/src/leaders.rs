@@ -89,8 +89,9 @@ impl Leaders {
 
     /// As [`Self::view`], for a client that looks for a broker to connect to.
     ///
-    /// An isolated broker cannot learn whom the others have elected. Told that there is no leader, clients would
-    /// keep asking it, so it names the likeliest one, which corrects them if need be. An empty ISR marks the guess.
+    /// An isolated broker cannot learn whom the others have elected. Told that there is no leader, clients
+    /// would keep asking it, so it names the likeliest one, which corrects them if need be. An empty ISR
+    /// marks the guess.
     #[must_use]
     pub fn route(
         &self,
@@ -138,8 +139,8 @@ impl Leaders {
     }
 }
 
-/// The leader among the replicas beyond a network cut, if they are a majority: the last one, or else the first
-/// to stand for election.
+/// The leader among the replicas beyond a network cut, if they are a majority: the last one, or else the
+/// first to stand for election.
 fn likely_leader(
     last: Option<NodeId>,
     replicas: &[NodeId],

@@ -15,7 +15,8 @@ use crate::leaders::Leaders;
 pub struct CatchUp(AtomicBool);
 
 impl CatchUp {
-    /// Whether every replica here has been in the ISR since the start, or since this broker was last isolated.
+    /// Whether every replica here has been in the ISR since the start, or since this broker was last
+    /// isolated.
     pub fn is_done(&self, leaders: &Leaders) -> bool {
         let Some(cluster) = leaders.cluster() else { return true };
         if leaders.is_isolated() {

@@ -54,7 +54,8 @@ impl ApiHandler for InitProducerId {
                     Ok(id) => with_id(&ctx, &request, ProducerId(id)),
                     Err(code) => Reply::message(refused(without_id(code))),
                 },
-                // After any error a client asks the same broker again; without its connection it picks another.
+                // After any error a client asks the same broker again; without its connection it picks
+                // another.
                 () = isolated(&ctx) => Reply::Done(Answer::Disconnect(ISOLATED.to_owned())),
             }
         }))

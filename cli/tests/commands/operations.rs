@@ -84,7 +84,8 @@ fn a_silent_voter_is_a_finding_also_where_it_holds_nothing() {
     assert_eq!(unwell.out, "error\tnode 3\tvotes on the metadata, and is silent\n");
 }
 
-/// Three brokers; `t` has one record in each of its partitions 0 to 2, of which broker 3 alone holds the last.
+/// Three brokers; `t` has one record in each of its partitions 0 to 2, of which broker 3 alone holds the
+/// last.
 fn with_unreplicated_topic() -> TestCluster {
     let cluster = three().config("offsets.topic.num.partitions", "1").start_blocking().unwrap();
     done(&cluster, "topic create t --assignment 1:2:3");

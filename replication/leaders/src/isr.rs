@@ -1,6 +1,7 @@
 //! Decides which followers of one leader are in sync.
 //!
-//! Owns: the rules for staying in the ISR and for entering it. Never: what is committed; a majority decides that.
+//! Owns: the rules for staying in the ISR and for entering it. Never: what is committed; a majority decides
+//! that.
 //!
 //! Invariant: a follower that is not in the ISR, or whose broker was suspected or restarted, enters it only
 //! after it has answered again and has every record that was committed at a moment after that.

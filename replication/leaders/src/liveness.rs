@@ -109,7 +109,10 @@ impl PeerLiveness {
     /// Whether no majority of `voters` is left without those that were suspected at `since` and still are.
     #[must_use]
     pub fn lacks_majority(&self, voters: &[NodeId], since: MonoTime) -> bool {
-        let is_lost = |node: &&NodeId| matches!(self.of(**node), Liveness::Suspected { since: at } if at <= since);
+        let is_lost = |node: &&NodeId| match self.of(**node) {
+            Liveness::Suspected { since: at } => at <= since,
+            Liveness::Alive | Liveness::Unknown => false,
+        };
         !voters.is_empty() && voters.iter().filter(is_lost).count() * 2 >= voters.len()
     }
 

@@ -29,7 +29,8 @@ const COUNT_EVERY: Duration = Duration::from_secs(1);
 /// For how long it is looked at after the last append was answered: what the answer says takes a moment to be
 /// seen.
 const COUNT_ON: Duration = Duration::from_secs(3);
-/// For how long after an election or a return the ISR is checked at every tick, while a live replica is missing.
+/// For how long after an election or a return the ISR is checked at every tick, while a live replica is
+/// missing.
 const JOIN_WATCH: Duration = Duration::from_secs(2);
 /// For groups to take note of what they are asked to do.
 const ASK_MAX: Duration = Duration::from_secs(1);

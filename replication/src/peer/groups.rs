@@ -78,7 +78,8 @@ pub trait GroupRpc: Send + Sync + 'static {
         None
     }
 
-    /// Whether the group never had an ISR that a replica could have left: it has its first leader, or no records.
+    /// Whether the group never had an ISR that a replica could have left: it has its first leader, or no
+    /// records.
     fn is_new(&self) -> bool {
         true
     }

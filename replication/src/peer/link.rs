@@ -208,10 +208,11 @@ impl Link {
         let (node, pulse) = (self.node, shared.pulse(self.node));
         let mut direct = None;
         loop {
+            let finding = Box::pin(relay::find(shared, node, &pulse));
             let (relay, connected) = tokio::select! {
                 biased;
                 () = self.reconnect(shared, direct.take()) => return,
-                found = Box::pin(relay::find(shared, node, &pulse)), if self.lane == Lane::Requests => found,
+                found = finding, if self.lane == Lane::Requests => found,
             };
             self.drop_connection(&Arc::new(LinkError::NoRoute));
             pulse.set_relay(Some(relay));

@@ -1,10 +1,11 @@
 //! Carries a link through a third node while the direct route between two nodes is cut.
 //!
-//! Owns: when a link changes its route, and copying the bytes of other nodes' links. Never: reads those bytes.
+//! Owns: when a link changes its route, and copying the bytes of other nodes' links. Never: reads those
+//! bytes.
 //!
 //! Without a relay, two nodes that both reach a majority but not each other disagree on who leads, the
-//! controller fences a working broker, and coordinators cannot reach partition leaders. With one, nothing above
-//! the links notices the cut.
+//! controller fences a working broker, and coordinators cannot reach partition leaders. With one, nothing
+//! above the links notices the cut.
 
 use std::time::Duration;
 
@@ -40,8 +41,8 @@ pub(super) async fn find(shared: &Shared, node: NodeId, pulse: &Pulse) -> (NodeI
         let Some(&relay) = relays.get(failures % relays.len().max(1)) else { continue };
         failures += 1;
         if let Ok(connected) = connect_via(shared, relay, node, Lane::Requests).await {
-            // A node that was only paused answers on both routes at once. Its heartbeats cannot tell the routes
-            // apart, so only an answer on the direct connection counts here.
+            // A node that was only paused answers on both routes at once. Its heartbeats cannot tell the
+            // routes apart, so only an answer on the direct connection counts here.
             let answers = pulse.answers();
             tokio::time::sleep(beat * 5 / 4).await;
             if pulse.answers() == answers {

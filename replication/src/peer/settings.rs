@@ -15,8 +15,8 @@ pub struct PeerSettings {
     pub heartbeat_every: Duration,
     pub liveness: LivenessSettings,
     pub elections: ElectionSettings,
-    /// How long a peer stays suspected before it counts as down: a leader that needs it for its majority steps
-    /// down, and calls that can be repeated stop waiting for it.
+    /// How long a peer stays suspected before it counts as down: a leader that needs it for its majority
+    /// steps down, and calls that can be repeated stop waiting for it.
     pub down_after: Duration,
     /// To connect and be answered. A lost SYN is sent again after one second.
     pub connect_timeout: Duration,

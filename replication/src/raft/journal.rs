@@ -93,7 +93,8 @@ struct Inner {
     failed: Option<io::ErrorKind>,
 }
 
-/// A request to thousands of idle groups would renew so many leases at once that each lapses before it is used.
+/// A request to thousands of idle groups would renew so many leases at once that each lapses before it is
+/// used.
 const RENEWALS_MAX: usize = 128;
 
 /// A log directory's journal.
@@ -103,7 +104,8 @@ pub struct Journal {
     home: Home,
     ticket: FlushTicket,
     inner: Mutex<Inner>,
-    /// Bounds the lease renewals of the groups on this disk. Per disk, because a paused group keeps its permit.
+    /// Bounds the lease renewals of the groups on this disk. Per disk, because a paused group keeps its
+    /// permit.
     pub(super) renewals: Semaphore,
 }
 

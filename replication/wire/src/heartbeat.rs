@@ -16,8 +16,8 @@ pub struct Heartbeat {
     pub news: Announcements,
     /// `Groups::begun` of the sender.
     pub begun: u64,
-    /// For how many milliseconds the sender has read nothing on the receiver's connections. It tells a slow link
-    /// from a cut one while answers wait behind a large frame. Older releases do not send it.
+    /// For how many milliseconds the sender has read nothing on the receiver's connections. It tells a slow
+    /// link from a cut one while answers wait behind a large frame. Older releases do not send it.
     pub inbound_silence_ms: u64,
 }
 

@@ -30,7 +30,8 @@ pub enum Lane {
     Bulk,
     /// A question to an address whose node is not known: no heartbeats.
     Probe,
-    /// A request to carry a connection to the node in `to`. After the welcome, the bytes are that connection's.
+    /// A request to carry a connection to the node in `to`. After the welcome, the bytes are that
+    /// connection's.
     Relay,
 }
 

@@ -145,8 +145,8 @@ impl ChurnTask {
         }
     }
 
-    /// Has every node that is there hold the partition, and know that all do. The last move is given again where it does not
-    /// last: one that was given up before may still come.
+    /// Has every node that is there hold the partition, and know that all do. The last move is given again
+    /// where it does not last: one that was given up before may still come.
     async fn settle(&mut self, partition: i32) {
         let stay = |node: &i32| Some(*node) != self.gone;
         let all: Vec<i32> = self.desk.nodes.iter().copied().filter(stay).collect();
@@ -160,8 +160,8 @@ impl ChurnTask {
         }
     }
 
-    /// Whether every node comes to know that all hold the partition, before another move has to be feared that
-    /// needs the one that is gone.
+    /// Whether every node comes to know that all hold the partition, before another move has to be feared
+    /// that needs the one that is gone.
     async fn lasts(&self, nodes: &[i32], partition: i32) -> bool {
         let known = async {
             for node in nodes {

@@ -293,7 +293,8 @@ pub enum Op {
         all: Vec<(i64, u64)>,
         committed: Vec<(i64, u64)>,
     },
-    /// From now on every partition has a connected, healthy majority, and no client may wait longer than this.
+    /// From now on every partition has a connected, healthy majority, and no client may wait longer than
+    /// this.
     /// `None` ends that.
     Bound {
         millis: Option<u64>,

@@ -218,8 +218,8 @@ fn is_found(scenario: &str, bug: &str) {
     is_found_by(scenario, bug, &["  C", "  panic"]);
 }
 
-/// The seeds that last found those bugs which few seeds find. A search begins there and goes round, so one that
-/// is out of date costs time and nothing else.
+/// The seeds that last found those bugs which few seeds find. A search begins there and goes round, so one
+/// that is out of date costs time and nothing else.
 const LAST_FOUND_BY: [(&str, u64); 3] =
     [("early-marker", 41), ("leader-restore", 42), ("truncate-on-bad-checksum", 16)];
 

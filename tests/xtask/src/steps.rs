@@ -199,8 +199,8 @@ fn failures(output: &str) -> String {
     (0..lines.len()).filter(is_kept).map(|at| format!("{:.300}\n", lines[at])).collect()
 }
 
-/// Cargo tells this task which package it is. Crates whose build asks for that (ring) would be built anew by a
-/// cargo under it, and everything above them.
+/// Cargo tells this task which package it is. Crates whose build asks for that (ring) would be built anew by
+/// a cargo under it, and everything above them.
 fn forget_who_we_are(command: &mut Command) {
     let ours = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     let names = std::env::vars_os().map(|(name, _)| name);

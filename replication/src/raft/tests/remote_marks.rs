@@ -250,8 +250,8 @@ fn a_late_mark_stays_one_until_it_is_judged() {
     });
 }
 
-/// Appends two marks behind other entries and applies each, up to where the power fails; says which of them was
-/// durable by then.
+/// Appends two marks behind other entries and applies each, up to where the power fails; says which of them
+/// was durable by then.
 async fn write(fs: &SimFileSystem) -> u64 {
     let mut durable = 0;
     let _failed = write_on(fs, &mut durable).await;

@@ -673,7 +673,8 @@ fn of_tiers(machine: &Machine) -> Vec<String> {
     let begin_copied = machine.seed.is_multiple_of(2);
     vec![
         "remote.log.storage.system.enable=true".to_owned(),
-        // The clocks jump by days, and a batch that comes again after its producer was forgotten is a new one.
+        // The clocks jump by days, and a batch that comes again after its producer was forgotten is a new
+        // one.
         format!("producer.id.expiration.ms={}", i32::MAX),
         // Nobody asks for it: the simulation's own stands in its place.
         "ottla.remote.store=s3://simulated".to_owned(),

@@ -158,7 +158,8 @@ impl Script<'_> {
         self.pass(FAULT_LASTS)
     }
 
-    /// The followers commit without the leader's sync, so progress alone does not show that the disk was noticed.
+    /// The followers commit without the leader's sync, so progress alone does not show that the disk was
+    /// noticed.
     fn hang_syncs(&mut self, victim: i32) -> Step {
         self.machine(victim).disk.hang();
         self.pass(DISK_BOUND)?;

@@ -283,8 +283,8 @@ pub(super) const STEPS: &[Step] = &[
     },
 ];
 
-/// Cargo's arguments for the simulation's tests in the module `short`, or for all others. It is a workspace of
-/// its own, because the features that plant bugs must never reach a build of the product.
+/// Cargo's arguments for the simulation's tests in the module `short`, or for all others. It is a workspace
+/// of its own, because the features that plant bugs must never reach a build of the product.
 pub(super) fn simulation(short: bool) -> Vec<&'static str> {
     let all = ["test", "--release", "--locked", "--manifest-path", "tests/simulation/Cargo.toml"];
     let part: &[&str] = if short {

@@ -89,7 +89,8 @@ impl Clients {
         }
     }
 
-    /// Records each broker's ISRs. The disks are read afterwards, so a replica is never blamed for less than it had.
+    /// Records each broker's ISRs. The disks are read afterwards, so a replica is never blamed for less than
+    /// it had.
     async fn sample(self: Rc<Self>) {
         let desk = &self.desk;
         loop {
