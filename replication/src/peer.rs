@@ -107,6 +107,8 @@ pub struct Peers {
     runtime: Handle,
     links: Arc<Links>,
     visitors: Visitors,
+    /// Held while the links are matched to the address book.
+    updating: Mutex<()>,
     driving: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -144,6 +146,7 @@ impl Peers {
             runtime,
             links,
             visitors: Visitors::default(),
+            updating: Mutex::default(),
             driving: Mutex::new(Some(task)),
         });
         peers.addresses_changed();
@@ -278,6 +281,7 @@ impl Peers {
 
     /// The address book has other nodes or other addresses than before.
     pub fn addresses_changed(&self) {
+        let _no_stale_list = self.updating.lock();
         self.links.keep(&self.shared.addresses.nodes());
     }
 
@@ -333,6 +337,12 @@ impl Peers {
     #[must_use]
     pub fn is_connected(&self, node: NodeId) -> bool {
         self.links.is_connected(node)
+    }
+
+    /// Whether they go through a third node.
+    #[must_use]
+    pub fn is_relayed(&self, node: NodeId) -> bool {
+        self.shared.pulse(node).relay().is_some()
     }
 
     /// What replicas that catch up may cost.

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use ottla_platform::clock::Clock;
 use ottla_platform::stop::Stopping;
 use ottla_protocol::model::NodeId;
-use ottla_replication::peer::{AddressBook, PeerError, PeerProblem, Refusal};
+use ottla_replication::peer::{AddressBook, PeerError, Refusal};
 
 use crate::Cluster;
 use crate::forming::recovery_behind;
@@ -40,11 +40,6 @@ impl Discovery {
             if stopping.pause(&self.clock, PROBE_INTERVAL).await.is_break() {
                 return;
             }
-            for problem in self.cluster.peers.problems() {
-                if let PeerProblem::Refused(refusal) = problem {
-                    self.check_recovery(&refusal);
-                }
-            }
             tokio::select! {
                 biased;
                 () = stopping.stopped() => return,
@@ -56,7 +51,8 @@ impl Discovery {
     /// `owners` has the node that last responded at each address.
     async fn probe(&self, owners: &mut BTreeMap<String, NodeId>) {
         let Cluster { me, peers, addresses, .. } = &*self.cluster;
-        let is_missing = |node: &NodeId| node != me && !peers.is_connected(*node);
+        let is_missing =
+            |node: &NodeId| node != me && (!peers.is_connected(*node) || peers.is_relayed(*node));
         let mut missing = addresses.nodes();
         missing.extend(self.cluster.metadata.membership().voter_ids().map(|voter| voter.node));
         missing.retain(is_missing);
@@ -74,7 +70,11 @@ impl Discovery {
                 Ok(info) if info.cluster.is_some() => {
                     owners.insert(address, info.node);
                 }
-                Err(PeerError::Refused(refusal)) => self.check_recovery(&refusal),
+                // Only a controller in this node's own configuration is believed. Any other caller may be a
+                // copy of a disk on which somebody rehearses a recovery.
+                Err(PeerError::Refused(refusal)) if self.bootstrap.contains(&address) => {
+                    self.check_recovery(&refusal)
+                }
                 _ => {}
             }
         }

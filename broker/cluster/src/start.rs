@@ -16,7 +16,7 @@ use ottla_platform::memory::MemoryShares;
 use ottla_platform::random::RandomSource;
 use ottla_platform::sockets::BoundListener;
 use ottla_platform::stop::Stopping;
-use ottla_protocol::model::{NodeId, Offset, Uuid};
+use ottla_protocol::model::{NodeId, Uuid};
 use ottla_replication::peer::{Dial, Groups, PeerParts, PeerSettings, Peers};
 use ottla_replication::raft::{
     Formed, Group, GroupParts, LocalLog, ReplicaId, succession, tell_driver,
@@ -287,7 +287,7 @@ impl Base {
             // Starting the group may have discarded the log that the image was read from.
             metadata = MetadataService::open_one_of_several(&replicas, parts)?;
         }
-        if !voter && !replicas.is_fresh() && metadata.partition().log_end() == Offset::ZERO {
+        if !voter && !replicas.is_fresh() {
             metadata.defer_loading();
         }
         metadata.join(Arc::clone(&group));

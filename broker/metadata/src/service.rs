@@ -216,8 +216,8 @@ impl MetadataService {
         let _first = self.group.set(group);
     }
 
-    /// Loads no image before [`Self::load_at`]. For a node that has partitions and gets the metadata log from
-    /// its beginning: acting on old images, it would remove replicas that it holds today.
+    /// Loads no image before [`Self::load_at`]. For a node that has partitions and may lack much of the
+    /// metadata log: acting on old images, it would remove replicas that it holds today.
     pub fn defer_loading(&self) {
         self.first_image.send_replace(None);
     }

@@ -232,6 +232,21 @@ fn a_survivor_recovers_the_cluster_and_the_lost_nodes_rejoin() {
 }
 
 #[test]
+fn a_recovery_that_is_rehearsed_elsewhere_leaves_the_cluster_alone() {
+    let mut cluster = Cluster::new();
+    cluster.kill(&[2]);
+    let production = cluster.addresses.clone();
+    cluster.assign_addresses();
+    cluster.addresses = production;
+    cluster.done("cluster recover -c 2.properties --yes");
+    cluster.start(&[2]);
+    cluster.await_text("0.log", "recovery");
+    cluster.await_text("0.log", "fenced");
+    cluster.produce("second");
+    assert_eq!(cluster.records(), "first second ");
+}
+
+#[test]
 fn a_cluster_starts_after_all_addresses_changed() {
     let mut cluster = Cluster::new();
     cluster.kill(&ALL);

@@ -60,7 +60,7 @@ fn names_are_kafkas_and_ours() {
             .collect();
         assert_eq!(here, kafka, "{scope:?}");
     }
-    assert_eq!(keys(Scope::Broker).count(), 381 + 17 + group_defaults::KEYS.len());
+    assert_eq!(keys(Scope::Broker).count(), 381 + 19 + group_defaults::KEYS.len());
     assert_eq!(keys(Scope::Topic).count(), 38 + 2);
 }
 
