@@ -100,7 +100,7 @@ fn say(cluster: &Cluster, image: &MetadataImage, of: Of) -> Said {
     let id = group_of(of);
     let state = image.topic_by_id(id.topic).and_then(|topic| topic.partition(id.partition));
     let formations = state.map_or(0, PartitionImage::formations);
-    let claim = cluster.peers.leaderships().last_claim(&id);
+    let claim = cluster.peers.leaderships().last_known(&id);
     let group = cluster.groups.get(&id);
     let key = group.as_ref().map(|group| group.replica().directory.as_u128());
     let standing = group.filter(|group| group.failure().is_none()).map(|group| group.standing());
@@ -160,11 +160,13 @@ pub async fn elect(
                     let now = leaders.view(id.topic, id.partition, state);
                     // A leader without a majority steps down, so the last claim counts, too. That proves
                     // nothing if the absent replicas could have elected another leader among themselves.
-                    let last = cluster.peers.leaderships().last_claim(&id);
+                    let last = cluster.peers.leaderships().last_known(&id);
                     let led = now.leader.or_else(|| last.map(|claim| claim.leader));
+                    // Stepping down takes one epoch.
+                    let is_latest = now.epoch.get() + 1 >= choice.epoch;
                     if choice.is_complete {
                         choice.words = goes_on(choice.leader);
-                    } else if led == Some(choice.leader) && now.epoch.get() >= choice.epoch {
+                    } else if led == Some(choice.leader) && is_latest {
                         choice.words = format!(
                             "{} was the last known leader, so nothing is lost unless the others elected one without it. If they did, {}",
                             choice.leader, choice.words

@@ -31,6 +31,10 @@ impl ApiHandler for AlterPartitionReassignments {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const ROUTE: Route = Route::Controller;
 
+    fn timeout_ms(request: &Self::Request) -> Option<i32> {
+        Some(request.timeout_ms)
+    }
+
     fn handle(
         ctx: &RequestContext,
         request: AlterPartitionReassignmentsRequest,

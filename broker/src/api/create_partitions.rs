@@ -28,6 +28,10 @@ impl ApiHandler for CreatePartitions {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=3;
     const ROUTE: Route = Route::Controller;
 
+    fn timeout_ms(request: &Self::Request) -> Option<i32> {
+        Some(request.timeout_ms)
+    }
+
     fn handle(
         ctx: &RequestContext,
         request: CreatePartitionsRequest,

@@ -32,6 +32,10 @@ impl ApiHandler for CreateTopics {
     const VERSIONS: std::ops::RangeInclusive<i16> = 2..=7;
     const ROUTE: Route = Route::Controller;
 
+    fn timeout_ms(request: &Self::Request) -> Option<i32> {
+        Some(request.timeout_ms)
+    }
+
     fn handle(ctx: &RequestContext, request: CreateTopicsRequest) -> Reply<CreateTopicsResponse> {
         let controller = ctx.controller().within(ctx.now, request.timeout_ms);
         let names: Vec<TopicName> = request.topics.iter().map(|topic| topic.name.clone()).collect();

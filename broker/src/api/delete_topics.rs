@@ -32,6 +32,10 @@ impl ApiHandler for DeleteTopics {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=6;
     const ROUTE: Route = Route::Controller;
 
+    fn timeout_ms(request: &Self::Request) -> Option<i32> {
+        Some(request.timeout_ms)
+    }
+
     fn handle(ctx: &RequestContext, request: DeleteTopicsRequest) -> Reply<DeleteTopicsResponse> {
         let controller = ctx.controller().within(ctx.now, request.timeout_ms);
         let version = ctx.version;

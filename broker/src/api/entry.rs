@@ -28,6 +28,7 @@ pub(crate) struct ApiEntry {
     pub route: Route,
     pub controller_within: Duration,
     pub is_local: fn(i16, &Bytes) -> bool,
+    pub timeout_ms: fn(i16, Bytes) -> Option<i32>,
     dispatch: fn(&RequestContext, Bytes) -> Dispatched,
 }
 
@@ -44,6 +45,9 @@ impl ApiEntry {
             route: H::ROUTE,
             controller_within: H::CONTROLLER_WITHIN,
             is_local: H::is_local,
+            timeout_ms: |version, mut body| {
+                H::timeout_ms(&H::Request::decode(&mut body, version).ok()?)
+            },
             dispatch: dispatch::<H>,
         }
     }

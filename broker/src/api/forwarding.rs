@@ -132,12 +132,21 @@ pub(super) fn to_controller(
                 return outcome;
             }
             let now = ctx.services.clock.now().mono;
-            if now >= deadline || ctx.services.is_draining() {
+            if now >= deadline || ctx.services.is_draining() || is_hopeless(&ctx, api, &body) {
                 return overdue(&ctx, api, body).await;
             }
             ctx.services.clock.sleep_until(now.plus(ATTEMPT_EVERY)).await;
         }
     }))
+}
+
+/// An isolated broker expects no controller, so it waits only for as long as the request asks.
+fn is_hopeless(ctx: &RequestContext, api: &ApiEntry, body: &Bytes) -> bool {
+    let waited = ctx.services.clock.now().mono.since(ctx.now.mono);
+    let has_passed =
+        |millis: i32| millis > 0 && waited.as_millis() >= u128::from(millis.unsigned_abs());
+    ctx.services.leaders.is_isolated()
+        && (api.timeout_ms)(ctx.version, body.clone()).is_some_and(has_passed)
 }
 
 /// The request's own answer that there was no controller in time (Kafka's `ForwardingManager.onTimeout`).

@@ -44,6 +44,11 @@ pub(crate) trait ApiHandler: 'static {
 
     fn handle(ctx: &RequestContext, request: Self::Request) -> Reply<ResponseOf<Self>>;
 
+    /// The timeout that a request for the controller carries.
+    fn timeout_ms(_request: &Self::Request) -> Option<i32> {
+        None
+    }
+
     /// Whether a request concerns only the broker that received it, and is not forwarded to the controller.
     fn is_local(_version: i16, _body: &Bytes) -> bool {
         false

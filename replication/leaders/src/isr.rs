@@ -13,7 +13,7 @@ use ottla_protocol::model::{MonoTime, NodeId, Offset};
 
 /// How long a follower has to reach a high watermark before it gets a newer one to reach. Commits do not wait
 /// for the slowest follower, so under load it may never have the current one.
-const TARGET_MAX_AGE: Duration = Duration::from_millis(900);
+const TARGET_MAX_AGE: Duration = Duration::from_millis(450);
 
 /// What a leader knows of a follower.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +63,7 @@ impl IsrTracker {
         }
         let (target, set) = *self.targets.entry(node).or_insert((high_watermark, now));
         let age = now.since(set);
-        let is_recent = age < TARGET_MAX_AGE * 3;
+        let is_recent = age < TARGET_MAX_AGE * 3 / 2;
         if follower.matched >= if is_recent { target } else { high_watermark } {
             self.lost.remove(&node);
             self.targets.remove(&node);
@@ -82,11 +82,11 @@ mod tests {
 
     const NODE: NodeId = NodeId(2);
 
-    fn at(seconds: u64) -> MonoTime {
-        MonoTime::from_start(Duration::from_secs(seconds))
+    fn at(half_seconds: u64) -> MonoTime {
+        MonoTime::from_start(Duration::from_millis(half_seconds * 500))
     }
 
-    /// It was in sync and had everything at second 0.
+    /// It was in sync and had everything at time 0.
     fn judge(
         tracker: &mut IsrTracker,
         (matched, high): (i64, i64),
@@ -96,7 +96,7 @@ mod tests {
         let (matched, answered) = (Offset(matched), Some(at(answered)));
         let follower =
             Follower { node: NODE, was_in_sync: true, matched, caught_up: at(0), answered };
-        tracker.judge(follower, Offset(high), Duration::from_secs(30), at(now))
+        tracker.judge(follower, Offset(high), Duration::from_secs(15), at(now))
     }
 
     #[test]
@@ -113,7 +113,7 @@ mod tests {
         assert!(!judge(tracker, (1, 1), 0, 2), "it has not answered since");
         assert!(!judge(tracker, (1, 59), 3, 3));
         assert!(!judge(tracker, (58, 70), 4, 4));
-        assert!(!judge(tracker, (69, 80), 5, 5), "more than a second behind");
+        assert!(!judge(tracker, (69, 80), 5, 5), "more than half a second behind");
         assert!(!judge(tracker, (80, 90), 9, 9), "that target is too old to count");
         assert!(judge(tracker, (99, 100), 10, 10), "it keeps up with a steady load");
     }

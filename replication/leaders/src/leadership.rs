@@ -112,10 +112,12 @@ impl LeadershipTable {
         state.claims.get(group).or_else(|| state.ended.get(group)).cloned()
     }
 
-    /// Drops the ended claims of groups that have a new leader, or are not `wanted`.
+    /// Drops the ended claims of groups that have a new leader. Those of deleted topics never get one, so
+    /// when there are many, those that are not `wanted` go too.
     pub fn prune_ended(&self, wanted: impl Fn(&GroupId) -> bool) {
         let State { claims, ended, .. } = &mut *self.state.write();
-        ended.retain(|group, _| !claims.contains_key(group) && wanted(group));
+        let are_few = ended.len() <= 4_096;
+        ended.retain(|group, _| !claims.contains_key(group) && (are_few || wanted(group)));
     }
 
     /// As [`Self::last_claim`], without a copy.
@@ -226,6 +228,8 @@ impl LeadershipTable {
         let before = state.claims.len();
         let State { claims, ended, .. } = &mut *state;
         ended.extend(claims.extract_if(.., |_, claim| claim.leader == node));
+        // It may have come back with an empty disk.
+        ended.values_mut().for_each(|claim| claim.isr.retain(|member| *member != node));
         let changed = state.claims.len() != before;
         drop(state);
         if changed {
@@ -312,6 +316,17 @@ mod tests {
 
     fn leader(table: &LeadershipTable, n: i32) -> Option<(NodeId, i32)> {
         table.leader(&group(n)).map(|claim| (claim.leader, claim.epoch.get()))
+    }
+
+    #[test]
+    fn the_isr_outlasts_its_leader_but_not_a_members_restart() {
+        let table = LeadershipTable::new(ME);
+        let says = |isr| vec![Announcement { group: group(0), epoch: LeaderEpoch(1), isr }];
+        table.hear(OTHER, says(Some(vec![ME, OTHER])));
+        table.hear(OTHER, says(None));
+        assert_eq!(table.last_known(&group(0)).unwrap().isr, [ME, OTHER]);
+        table.forget(OTHER);
+        assert_eq!(table.last_known(&group(0)).unwrap().isr, [ME]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Owns: the ticks of the liveness judge and of the election driver, and carrying out what they decide.
 //! Never: the decisions.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,9 +29,6 @@ const COUNT_EVERY: Duration = Duration::from_secs(1);
 /// For how long it is looked at after the last append was answered: what the answer says takes a moment to be
 /// seen.
 const COUNT_ON: Duration = Duration::from_secs(3);
-/// For how long after an election or a return the ISR is checked at every tick, while a live replica is
-/// missing.
-const JOIN_WATCH: Duration = Duration::from_secs(2);
 /// For groups to take note of what they are asked to do.
 const ASK_MAX: Duration = Duration::from_secs(1);
 
@@ -53,8 +50,8 @@ pub(crate) struct Driving {
     stopped: bool,
     /// The leadership table's changes when the last sweep began.
     seen: u64,
-    /// Groups led here whose ISR lacks a replica on a live broker, and since when.
-    joining: BTreeMap<GroupId, MonoTime>,
+    /// Groups led here whose ISR lacks a replica on a live broker. They are checked at every tick.
+    joining: BTreeSet<GroupId>,
     /// What the last looks want of groups; sent together, without waiting for a busy group.
     step_downs: Vec<BoxFuture<'static, ()>>,
     probes: Vec<BoxFuture<'static, ()>>,
@@ -77,7 +74,7 @@ impl Driving {
             still: MonoTime::default(),
             stopped: false,
             seen: 0,
-            joining: BTreeMap::new(),
+            joining: BTreeSet::new(),
             step_downs: Vec::new(),
             probes: Vec::new(),
             links,
@@ -145,9 +142,8 @@ impl Driving {
     fn watch_joining(&mut self) {
         let shared = Arc::clone(&self.links.shared);
         let now = shared.now();
-        let recent = self.joining.iter().filter(|(_, since)| now.since(**since) < JOIN_WATCH);
         let groups: Vec<_> =
-            recent.filter_map(|(id, _)| Some((*id, shared.groups.get(id)?))).collect();
+            self.joining.iter().filter_map(|id| Some((*id, shared.groups.get(id)?))).collect();
         if groups.is_empty() {
             return;
         }
@@ -183,7 +179,7 @@ impl Driving {
         let told = |claim: Option<&Claim>| {
             claim.is_some_and(|it| it.leader == shared.me && it.epoch == epoch)
         };
-        if !count && shared.table.look(id, told) && !self.joining.contains_key(id) {
+        if !count && shared.table.look(id, told) && !self.joining.contains(id) {
             return;
         }
         let voters = group.established_voters();
@@ -197,7 +193,7 @@ impl Driving {
         let mut isr = group.isr(now.since(self.still), &before);
         isr.retain(|node| !matches!(liveness.of(*node), Liveness::Suspected { .. }));
         if voters.iter().any(|node| liveness.is_alive(*node) && !isr.contains(node)) {
-            self.joining.entry(*id).or_insert(now);
+            self.joining.insert(*id);
             // In an idle group nothing else would make the follower answer.
             self.probes.extend(count.then(|| group.probe_followers()));
         } else {
@@ -284,7 +280,7 @@ impl Driving {
         for id in shared.table.led_by(shared.me).iter().filter(|id| !runs(id)) {
             shared.table.resign(id);
         }
-        self.joining.retain(|id, _| runs(id));
+        self.joining.retain(runs);
         shared.table.prune_ended(runs);
         self.restart(now);
         self.sweeping = shared.now().since(now);
@@ -308,7 +304,8 @@ impl Driving {
             shared.table.resign(id);
         }
         let lacks_majority = |since| {
-            liveness.last_suspicion().is_some() && liveness.lacks_majority(&group.voters(), since)
+            liveness.last_suspicion().is_some()
+                && group.voter_sets().iter().any(|voters| liveness.lacks_majority(voters, since))
         };
         let down_since =
             MonoTime::from_start(now.since_start().saturating_sub(shared.settings.down_after));
@@ -365,10 +362,10 @@ impl Driving {
             due.iter().filter_map(|id| shared.groups.get(id)).collect();
         // Without a majority there is nothing to win, and many groups would try it again and again.
         let reached = |node: &NodeId| *node == shared.me || self.links.is_connected(*node);
-        groups.retain(|group| {
-            let nodes = group.voters();
+        let has_majority = |nodes: &Vec<NodeId>| {
             nodes.iter().filter(|node| reached(node)).count() * 2 > nodes.len() || nodes.is_empty()
-        });
+        };
+        groups.retain(|group| group.voter_sets().iter().all(has_majority));
         tracing::debug!(groups = groups.len(), "standing for election");
         // Not waited for: a group that is busy must not keep this task from judging peers.
         tokio::spawn(async move {

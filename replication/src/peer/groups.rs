@@ -118,6 +118,11 @@ pub trait GroupRpc: Send + Sync + 'static {
         self.voters()
     }
 
+    /// The sets of which a leader needs a majority each: two while the voters change.
+    fn voter_sets(&self) -> Vec<Vec<NodeId>> {
+        vec![self.voters()]
+    }
+
     /// Asks for an election, with pre-vote. A no-op where this replica leads or has no vote.
     fn elect(&self) -> BoxFuture<'static, ()>;
     /// Gives up the leadership of `epoch`, and tells waiting clients. A no-op in any later epoch.

@@ -17,6 +17,7 @@ use super::connect::{Connected, connect, connect_via};
 use super::dial::PeerStream;
 use super::shared::{Pulse, Shared};
 use crate::liveness::Liveness;
+use crate::raft::defects::Defect;
 
 /// Between attempts to find a relay, at most, and between checks of the direct route.
 const RETRY_MAX: Duration = Duration::from_secs(2);
@@ -32,7 +33,7 @@ pub(super) async fn find(shared: &Shared, node: NodeId, pulse: &Pulse) -> (NodeI
     loop {
         let backoff = (beat * 2).saturating_mul(1 << (failures / 4).min(4)).min(RETRY_MAX);
         tokio::time::sleep_until(shared.next_beat(backoff)).await;
-        if !is_cut() {
+        if !is_cut() || Defect::NoRelay.is_active() {
             failures = 0;
             continue;
         }

@@ -85,6 +85,13 @@ pub(crate) struct Pulse {
 }
 
 impl Pulse {
+    fn reset(&self) {
+        for micros in [&self.heard, &self.answered, &self.nobody_there, &self.round_trip] {
+            micros.store(0, Ordering::Relaxed);
+        }
+        self.set_relay(None);
+    }
+
     pub(crate) fn answers(&self) -> u64 {
         self.answers.load(Ordering::Relaxed)
     }
@@ -375,7 +382,8 @@ impl Shared {
 
     /// `node` is no longer of the cluster.
     pub(crate) fn forget(&self, node: NodeId) {
-        self.pulses.write().remove(&node);
+        // Kept, because a connection from the node may still write to it when the node is added again.
+        self.pulse(node).reset();
         self.liveness.lock().forget(node);
         self.told.lock().remove(&node);
         self.arrivals.lock().remove(&node);

@@ -22,23 +22,32 @@ pub enum Defect {
     CutDamage,
     /// What waits for a spare follower counts as if that had it.
     HeldIsAnswered,
+    /// A cut link stays cut, although a third node reaches both ends.
+    NoRelay,
 }
 
 #[cfg(any(test, feature = "defects"))]
 thread_local! {
-    static ACTIVE: std::cell::Cell<Option<Defect>> = const { std::cell::Cell::new(None) };
+    /// A bit for each bug.
+    static ACTIVE: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
 }
 
 impl Defect {
     /// Switches a bug on for this thread, or all off.
     #[cfg(any(test, feature = "defects"))]
     pub fn activate(defect: Option<Self>) {
-        ACTIVE.set(defect);
+        ACTIVE.set(defect.map_or(0, |defect| 1 << defect as u32));
+    }
+
+    /// Switches a bug on beside those that are.
+    #[cfg(any(test, feature = "defects"))]
+    pub fn activate_too(self) {
+        ACTIVE.set(ACTIVE.get() | 1 << self as u32);
     }
 
     #[cfg(any(test, feature = "defects"))]
     pub(crate) fn is_active(self) -> bool {
-        ACTIVE.get() == Some(self)
+        ACTIVE.get() & 1 << self as u32 != 0
     }
 
     #[cfg(not(any(test, feature = "defects")))]

@@ -3,6 +3,7 @@
 //! Owns: handing requests to the instance in the order of their first polls, the in-sync replicas.
 //! Never: elections or retries (the driver's).
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,6 +24,9 @@ use super::{Batch, Committed, Group, LogId, Payload, ReplicaId, TypeConfig, Vote
 use crate::peer::{
     GroupAnswer, GroupFault, GroupLeadership, GroupRpc, IncomingSnapshot, SnapshotSink,
 };
+
+/// How long a member of the ISR has to answer a new leader. Its broker may be alive without the replica.
+const FIRST_ANSWER_MAX: Duration = Duration::from_millis(1_500);
 
 fn fault(error: impl std::fmt::Display) -> GroupFault {
     GroupFault(error.to_string())
@@ -70,7 +74,8 @@ impl GroupRpc for Group {
             let ago = self.answered(**voter).map(|at| TypeConfig::now() - at);
             let follower = Follower {
                 node: voter.node,
-                was_in_sync: before.contains(&voter.node),
+                was_in_sync: before.contains(&voter.node)
+                    && (ago.is_some() || now.since(since) < FIRST_ANSWER_MAX),
                 matched: progress.map_or(Offset::ZERO, |of| of.matched),
                 caught_up: progress.and_then(|of| of.caught_up).unwrap_or(since),
                 answered: ago
@@ -209,6 +214,11 @@ impl GroupRpc for Group {
 
     fn voters(&self) -> Vec<NodeId> {
         self.membership().voter_ids().map(|replica| replica.node).collect()
+    }
+
+    fn voter_sets(&self) -> Vec<Vec<NodeId>> {
+        let nodes = |voters: &BTreeSet<ReplicaId>| voters.iter().map(|voter| voter.node).collect();
+        self.membership().get_joint_config().iter().map(nodes).collect()
     }
 
     fn established_voters(&self) -> Vec<NodeId> {

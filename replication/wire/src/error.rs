@@ -74,7 +74,8 @@ impl LinkError {
     pub fn is_refusal(&self) -> bool {
         match self {
             Self::Refused(_) => true,
-            Self::Io(error) => {
+            // With a code of the operating system it is a firewall's.
+            Self::Io(error) if error.raw_os_error().is_none() => {
                 matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData)
             }
             _ => false,

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_protocol::records::Batch;
+use ottla_replication::raft::defects::Defect;
 use ottla_storage::fs::sim::{DiskError, Fault, FaultRates, Op, OpMatcher};
 use ottla_storage::fs::{FileSystem as _, OpenMode};
 use turmoil::Sim;
@@ -127,6 +128,8 @@ pub struct Menu {
 pub enum Rhythm {
     #[default]
     Mixed,
+    /// The same, and once one host is cut off for so long that the others elect a leader without it.
+    Isolation,
     /// Power goes and is back before anyone is suspected, while disks are slow and one node is often cut
     /// off: what a leader sent and had not synced is lost where it matters most.
     Restarts,
@@ -207,13 +210,17 @@ impl Nemesis {
     #[must_use]
     pub fn new(nodes: Vec<Node>, mut random: Random, menu: Menu, history: History) -> Self {
         let mut density = Density::of(&mut random);
+        if menu.rhythm == Rhythm::Elections {
+            // The two candidates must not hear of each other.
+            Defect::NoRelay.activate_too();
+        }
         let slow = match menu.rhythm {
-            Rhythm::Mixed | Rhythm::Elections => None,
+            Rhythm::Mixed | Rhythm::Isolation | Rhythm::Elections => None,
             Rhythm::Restarts | Rhythm::Ends => Some(5..60),
             Rhythm::Absences => Some(1..20),
         };
         match menu.rhythm {
-            Rhythm::Mixed => {}
+            Rhythm::Mixed | Rhythm::Isolation => {}
             Rhythm::Restarts | Rhythm::Elections => {
                 density = Density { every: 250, down_max: 60, cut_max: 700 };
             }
@@ -262,7 +269,13 @@ impl Nemesis {
         match self.menu.rhythm {
             Rhythm::Elections => return self.play(sim, now),
             Rhythm::Ends => return self.stalk(sim, now),
-            Rhythm::Mixed | Rhythm::Restarts | Rhythm::Absences => {}
+            Rhythm::Isolation if now == 1_500 => {
+                let index = self.random.below(self.nodes.len() as u64) as usize;
+                for other in (0..self.nodes.len()).filter(|other| *other != index) {
+                    self.cut_for(sim, (index, other), now, 2_000);
+                }
+            }
+            Rhythm::Mixed | Rhythm::Isolation | Rhythm::Restarts | Rhythm::Absences => {}
         }
         if now > 500 && self.random.one_in(self.density.every) {
             self.faults += 1;

@@ -328,3 +328,8 @@ fn a_restore_that_delivers_aborted_records_or_reuses_offsets_is_found() {
     is_found_by("restore", "restore-leaves-open", &["  C26"]);
     is_found_by("restore", "restore-reuses-offsets", &["  C29"]);
 }
+
+#[test]
+fn a_cut_link_that_nobody_relays_is_found() {
+    is_found_by("link", "no-relay", &["  C30"]);
+}

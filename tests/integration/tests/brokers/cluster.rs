@@ -136,7 +136,7 @@ async fn a_controller_cut_off_from_the_others_tries_until_the_deadline() {
     assert_eq!(cluster.controller().await.unwrap(), alone);
     cluster.running().into_iter().filter(|node| *node != alone).for_each(|node| cluster.kill(node));
     let address = cluster.address_of(alone);
-    // While it may count on them, it writes and waits.
+    // By then it has stepped down.
     until("nobody has answered it for long", || {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
         let asked =

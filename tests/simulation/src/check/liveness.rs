@@ -2,7 +2,7 @@
 //!
 //! - C30: while a bound is in force, no client waits longer than that for a write or a read.
 //! - C31: a replica that its leader has dropped from the ISR is listed again, by any broker, only with all
-//! that   was committed while it was out.
+//!   that was committed while it was out.
 //!
 //! Owns: these checks. Never: decides whether a majority is healthy; the scenario says so with `Op::Bound`.
 
