@@ -18,6 +18,7 @@ use ottla_storage::fs::{FileSystem as _, OpenMode};
 use turmoil::Sim;
 
 use crate::disk::{HostDisk, Manner, Survival};
+use crate::firewall::{Firewall, Rule};
 use crate::history::History;
 use crate::objects::{Bucket, Lasts};
 use crate::random::Random;
@@ -52,6 +53,7 @@ pub struct Node {
     pub name: String,
     pub disk: HostDisk,
     pub skew: WallSkew,
+    pub firewall: Firewall,
     /// Set by a broker that cannot go on: it is restarted, as a supervisor would.
     pub halted: Arc<AtomicBool>,
     /// Down until then.
@@ -77,6 +79,7 @@ impl Node {
             name: format!("n{id}"),
             disk: HostDisk::new(random, survival),
             skew: WallSkew::default(),
+            firewall: Firewall::default(),
             halted: Arc::default(),
             down_until: None,
             disk_until: None,
@@ -142,6 +145,9 @@ pub enum Rhythm {
     /// Whoever has written the end of a transaction, or a part of it, loses its power within milliseconds:
     /// one of the others does not get it.
     Ends,
+    /// When a host writes a transaction's state, its outgoing connections are blocked: it still gets the
+    /// markers, and cannot replicate them.
+    Markers,
 }
 
 /// Something that is going to happen to hosts, by their places.
@@ -215,12 +221,12 @@ impl Nemesis {
             Defect::NoRelay.activate_too();
         }
         let slow = match menu.rhythm {
-            Rhythm::Mixed | Rhythm::Isolation | Rhythm::Elections => None,
+            Rhythm::Mixed | Rhythm::Isolation | Rhythm::Markers | Rhythm::Elections => None,
             Rhythm::Restarts | Rhythm::Ends => Some(5..60),
             Rhythm::Absences => Some(1..20),
         };
         match menu.rhythm {
-            Rhythm::Mixed | Rhythm::Isolation => {}
+            Rhythm::Mixed | Rhythm::Isolation | Rhythm::Markers => {}
             Rhythm::Restarts | Rhythm::Elections => {
                 density = Density { every: 250, down_max: 60, cut_max: 700 };
             }
@@ -268,6 +274,7 @@ impl Nemesis {
         }
         match self.menu.rhythm {
             Rhythm::Elections => return self.play(sim, now),
+            Rhythm::Markers => return self.block_before_markers(now),
             Rhythm::Ends => return self.stalk(sim, now),
             Rhythm::Isolation if now == 1_500 => {
                 let index = self.random.below(self.nodes.len() as u64) as usize;
@@ -308,6 +315,24 @@ impl Nemesis {
                 self.stalked = None;
                 self.faults += 1;
                 self.down(sim, index, now, Way::Power);
+            }
+            _ => {}
+        }
+    }
+
+    fn block_before_markers(&mut self, now: u64) {
+        match self.stalked {
+            None if now > 2_000 && self.random.one_in(100) => {
+                let index = self.random.below(self.nodes.len() as u64) as usize;
+                self.nodes[index].disk.notice_write("__transaction_state");
+                self.stalked = Some((index, None));
+            }
+            Some((index, None)) if self.nodes[index].disk.has_noticed() => {
+                let node = &self.nodes[index];
+                self.history.note(format!("{} cannot connect out", node.name));
+                (1..).take(self.nodes.len()).for_each(|to| node.firewall.set(to, Rule::Drop));
+                self.stalked = Some((index, Some(now)));
+                self.faults += 1;
             }
             _ => {}
         }
@@ -409,6 +434,7 @@ impl Nemesis {
         }
         for index in 0..self.nodes.len() {
             self.nodes[index].disk.heal();
+            self.nodes[index].firewall.clear();
             let halted = self.nodes[index].halted.swap(false, Ordering::Relaxed);
             let failed = self.nodes[index].restart_at.take().is_some() || halted;
             let off = !self.nodes[index].disk.has_power();

@@ -42,7 +42,7 @@ usage: ottla-simulation run  <scenario> <seed> [options]
        ottla-simulation check <history.jsonl>
 scenarios: single, holes, rot; cluster, torn, decay, restarts, churn,
            elections, members, repeats, absences, gone, spares,
-           copies, handovers, ends; queue, queues;
+           copies, handovers, ends, markers; queue, queues;
            tier, tiers, losses, archives, topics;
            restore, restores, cut-off;
            with one lasting fault, whatever --millis says: isolated, link, one-way,
@@ -133,6 +133,7 @@ fn layout(scenario: &str) -> Option<Layout> {
         "copies" => copying(1),
         "handovers" => Layout { repeats: Repeats::Sometimes, ..copying(3) },
         "ends" => Layout { rhythm: Rhythm::Ends, ..copying(3) },
+        "markers" => Layout { rhythm: Rhythm::Markers, ..copying(3) },
         "queue" => working(1),
         "queues" => working(3),
         "tier" => tiered(1),

@@ -277,7 +277,8 @@ impl WorkerTask {
             let turn = first + i64::try_from(self.random.below(2 * span + 1)).unwrap_or(0);
             let parts = [(*first, turn.min(*last)), (turn + 1, *last)];
             for (first, last) in parts.into_iter().filter(|(first, last)| first <= last) {
-                let word = match self.random.below(12) {
+                // A last delivery comes alone, so many releases would outlast the run.
+                let word = match self.random.below(self.haste(12)) {
                     0 => Word::Reject,
                     1..=3 => Word::Release,
                     _ => Word::Accept,

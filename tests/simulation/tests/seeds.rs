@@ -157,6 +157,7 @@ fn transactions_are_whole_on_three() {
 #[test]
 fn transactions_are_whole_where_their_ends_were_just_written() {
     passes("ends", 1, 8);
+    passes("markers", 1, 3);
 }
 
 #[test]
@@ -220,8 +221,12 @@ fn is_found(scenario: &str, bug: &str) {
 
 /// The seeds that last found those bugs which few seeds find. A search begins there and goes round, so one
 /// that is out of date costs time and nothing else.
-const LAST_FOUND_BY: [(&str, u64); 3] =
-    [("early-marker", 41), ("leader-restore", 42), ("truncate-on-bad-checksum", 16)];
+const LAST_FOUND_BY: [(&str, u64); 4] = [
+    ("early-marker", 4),
+    ("held-is-answered", 6),
+    ("leader-restore", 42),
+    ("truncate-on-bad-checksum", 16),
+];
 
 fn is_found_by(scenario: &str, bug: &str, signs: &[&str]) {
     let first = LAST_FOUND_BY.iter().find(|(name, _)| *name == bug).map_or(1, |(_, seed)| *seed);
@@ -262,10 +267,10 @@ fn an_aborted_transaction_that_readers_are_not_told_of_is_found() {
     is_found("copies", "short-aborted-list");
 }
 
-/// It takes a leader that crashes between its answer and the next message to the others.
+/// It takes a leader that can answer the coordinator and cannot reach its followers.
 #[test]
 fn a_marker_that_is_acknowledged_before_it_is_durable_is_found() {
-    is_found_by("ends", "early-marker", &["  C"]);
+    is_found_by("markers", "early-marker", &["  C"]);
 }
 
 /// Whoever goes on after an end is taken for somebody whose transaction is over.

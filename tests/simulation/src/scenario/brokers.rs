@@ -189,7 +189,7 @@ pub fn run(plan: &Plan, layout: Layout) -> Outcome {
             disk: node.disk.clone(),
             skew: node.skew.clone(),
             halted: Arc::clone(&node.halted),
-            firewall: Firewall::default(),
+            firewall: node.firewall.clone(),
             history: plan.history.clone(),
             seed: random.next(),
             bucket: bucket.clone(),
@@ -635,7 +635,9 @@ fn options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error::Error
     let elapsed = turmoil::sim_elapsed().unwrap_or_default();
     let life = u64::try_from(elapsed.as_nanos()).unwrap_or_default();
     let network = match layout.repeats {
-        _ if layout.lasting.is_some() => Turmoil::behind(machine.firewall.clone()),
+        _ if layout.lasting.is_some() || layout.rhythm == Rhythm::Markers => {
+            Turmoil::behind(machine.firewall.clone())
+        }
         Repeats::Never => Turmoil::default(),
         Repeats::Sometimes => Turmoil::repeating(Random::new(machine.seed ^ life)),
     };
