@@ -104,6 +104,15 @@ fn command(root: &Path, action: &Action, extra: &[String]) -> Result<Command> {
     let mut command = match action {
         Action::Check(_) => bail!("this step has no command"),
         Action::Cargo(arguments) => cargo(root, arguments),
+        Action::Rust { long } => {
+            let mut command = cargo(root, &catalog::rust(*long, !extra.is_empty()));
+            // Most integration tests wait for brokers. In CI the builds beside them fill the cores.
+            if ["CI", "RUST_TEST_THREADS"].iter().all(|name| std::env::var_os(name).is_none()) {
+                let threads = std::thread::available_parallelism()?.get() + 3;
+                command.env("RUST_TEST_THREADS", threads.to_string());
+            }
+            command
+        }
         Action::Simulation { short } => cargo(root, &catalog::simulation(*short)),
         Action::Script(words, broker) => {
             let mut command = Command::new("python3");

@@ -39,6 +39,9 @@ pub(super) enum Action {
     /// Returns the problems that it finds.
     Check(fn(&Path) -> Result<Vec<String>>),
     Cargo(&'static [&'static str]),
+    Rust {
+        long: bool,
+    },
     /// A Python script with its arguments.
     Script(&'static str, Broker),
     Simulation {
@@ -121,7 +124,7 @@ pub(super) const STEPS: &[Step] = &[
         about: "unit and integration tests; takes a filter",
         suite: Suite::Quick,
         tools: &[],
-        action: Action::Cargo(&["test", "--locked", "--workspace", "--no-fail-fast"]),
+        action: Action::Rust { long: false },
     },
     Step {
         name: "few-clients",
@@ -140,6 +143,13 @@ pub(super) const STEPS: &[Step] = &[
         suite: Suite::Quick,
         tools: &[],
         action: Action::Simulation { short: true },
+    },
+    Step {
+        name: "long-rust",
+        about: "exhaustive Rust tests, and those that start Apache Kafka",
+        suite: Suite::Slow,
+        tools: &[],
+        action: Action::Rust { long: true },
     },
     Step {
         name: "lint-go-java",
@@ -282,6 +292,31 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Simulation { short: false },
     },
 ];
+
+/// Parts of the names of the Rust tests that take most of the time.
+const LONG_TESTS: &[&str] = &[
+    "disasters::",
+    "histories_with_",
+    "kafkas_dump_tool_reads",
+    "malformed_frames_do_no_harm",
+    "raft::tests::faults::",
+    "shipping::a_power_cut",
+    "what_a_killed_kafka_left_opens",
+];
+
+/// Cargo's arguments for the long Rust tests or for all others; a filter of the caller's selects from both.
+pub(super) fn rust(long: bool, is_filtered: bool) -> Vec<&'static str> {
+    let mut words = vec!["test", "--locked", "--workspace", "--no-fail-fast"];
+    match (is_filtered, long) {
+        (true, _) => words.extend(["--tests", "--"]),
+        (false, true) => words.extend(["--tests", "--"].iter().chain(LONG_TESTS)),
+        (false, false) => {
+            words.push("--");
+            words.extend(LONG_TESTS.iter().flat_map(|name| ["--skip", name]));
+        }
+    }
+    words
+}
 
 /// Cargo's arguments for the simulation's tests in the module `short`, or for all others. It is a workspace
 /// of its own, because the features that plant bugs must never reach a build of the product.
