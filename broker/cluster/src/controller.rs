@@ -277,8 +277,8 @@ impl ControllerService {
                 current.as_ref().and_then(|(_, sessions)| sessions.silence(id, now))
             };
             // This node's other process cannot live beside this one, which leads with its disk.
-            if !own && silence.is_none_or(|silence| silence < ALIVE_WITHIN) {
-                return Ok(refusal(&ControllerError::DuplicateBrokerRegistration));
+            if !own && let Some(refusal) = refuse_successor(silence) {
+                return Ok(refusal);
             }
             let epoch = other.registration.epoch;
             let fence = ChangeBrokerState { id, epoch, state: BrokerState::Fenced };
@@ -375,6 +375,21 @@ fn assignment(of: Whereabouts) -> DirectoryAssignment {
     }
 }
 
+/// Why a new process may not replace a registered one that has been silent for so long, if that is known.
+fn refuse_successor(silence: Option<Duration>) -> Option<OrderAnswer> {
+    match silence {
+        // The controller is still loading, which takes long with many partitions. A broker gives up after
+        // seconds of being called a duplicate; in every release it retries this code.
+        None => Some(OrderAnswer::Refused {
+            code: ErrorCode::StaleBrokerEpoch.code(),
+            message: "the controller does not know yet which brokers are alive".to_owned(),
+        }),
+        Some(silence) => {
+            (silence < ALIVE_WITHIN).then(|| refusal(&ControllerError::DuplicateBrokerRegistration))
+        }
+    }
+}
+
 fn refusal(error: &ControllerError) -> OrderAnswer {
     OrderAnswer::Refused { code: error.code().code(), message: error.to_string() }
 }
@@ -390,5 +405,21 @@ async fn forget_former(group: &Group, now: ReplicaId) {
     }
     if let Err(error) = group.remove_learners(former).await {
         tracing::debug!(%error, "a former replica of the metadata stays for now");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_is_a_duplicate_only_while_its_other_process_is_heard() {
+        let code = |silence| match refuse_successor(silence) {
+            Some(OrderAnswer::Refused { code, .. }) => ErrorCode::from_code(code),
+            _ => ErrorCode::None,
+        };
+        assert_eq!(code(None), ErrorCode::StaleBrokerEpoch);
+        assert_eq!(code(Some(Duration::ZERO)), ErrorCode::DuplicateBrokerRegistration);
+        assert_eq!(code(Some(ALIVE_WITHIN)), ErrorCode::None);
     }
 }
