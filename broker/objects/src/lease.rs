@@ -30,7 +30,7 @@ struct State {
     marker: Option<String>,
 }
 
-/// See the [module](self).
+/// An object store that writes and deletes only while its lease is valid.
 #[derive(Debug)]
 pub struct LeasedStore {
     store: Arc<dyn ObjectStore>,
