@@ -4,7 +4,7 @@
 //! Never: stops at the first failure of a check: all of them are told at once.
 
 use std::fs::File;
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -162,6 +162,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
 ///
 /// # Errors
 /// As [`run`], with the lines that tell of failures: CI keeps only the end of its own log.
+#[allow(clippy::print_stdout, reason = "it passes on the command's output")]
 pub(crate) fn run_recorded(mut command: Command, log: &Path) -> Result<()> {
     let shown = shown(&command);
     say(&format!("--- {shown}"));
@@ -176,7 +177,7 @@ pub(crate) fn run_recorded(mut command: Command, log: &Path) -> Result<()> {
         let ended = child.try_wait()?;
         let mut bytes = Vec::new();
         output.read_to_end(&mut bytes)?;
-        std::io::stderr().write_all(&bytes)?;
+        print!("{}", String::from_utf8_lossy(&bytes));
         match ended {
             Some(status) => break status,
             // Paces a poll of the command's output.

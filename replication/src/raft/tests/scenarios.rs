@@ -407,7 +407,8 @@ fn a_replica_that_lives_and_lags_leaves_the_isr_until_it_has_caught_up() {
                 isr.replace_with(|before| group.isr(Duration::MAX, before));
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
-            group.isr(Duration::MAX, &isr.borrow()).contains(&slow.node)
+            isr.replace_with(|before| group.isr(Duration::MAX, before));
+            isr.borrow().contains(&slow.node)
         };
         assert!(in_sync_after(2).await);
         cluster.net.with(|links| links.slow.insert(slow));
