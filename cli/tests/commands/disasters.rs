@@ -4,12 +4,12 @@
 
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const ALL: [usize; 3] = [0, 1, 2];
@@ -18,6 +18,8 @@ const ALL: [usize; 3] = [0, 1, 2];
 struct Cluster {
     nodes: [Option<Child>; 3],
     addresses: Vec<String>,
+    /// Bound but not listening, so that no other test gets a port while its node is down.
+    reserved: Vec<TcpSocket>,
     root: TempDir,
 }
 
@@ -34,6 +36,7 @@ impl Cluster {
         let mut cluster = Self {
             nodes: [None, None, None],
             addresses: Vec::new(),
+            reserved: Vec::new(),
             root: TempDir::new().unwrap(),
         };
         cluster.assign_addresses();
@@ -48,8 +51,15 @@ impl Cluster {
     }
 
     fn assign_addresses(&mut self) {
-        let sockets = [(); 6].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let sockets = [(); 6].map(|()| {
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.set_reuseaddr(true).unwrap();
+            socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+            socket
+        });
         self.addresses = sockets.iter().map(|of| of.local_addr().unwrap().to_string()).collect();
+        // Only Linux lets a node listen on a port that is reserved like this.
+        self.reserved.extend(sockets.into_iter().filter(|_| cfg!(target_os = "linux")));
         let (clients, controllers) = self.addresses.split_at(3);
         for id in ALL {
             let lines = [
