@@ -107,7 +107,8 @@ impl Leaders {
         let is_beyond = |node| cluster.suspects(node) && brokers.is_active(node);
         match likely_leader(last.map(|claim| claim.leader), &image.replicas, is_beyond) {
             None => view,
-            leader => PartitionView { leader, isr: Vec::new(), ..view },
+            // The new leader would refuse requests with the old epoch; those without one are not checked.
+            leader => PartitionView { leader, isr: Vec::new(), epoch: LeaderEpoch::NONE },
         }
     }
 
