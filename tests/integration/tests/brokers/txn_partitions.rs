@@ -234,6 +234,8 @@ async fn an_election_changes_nothing_of_what_readers_see() {
 
 /// An aborted transaction at 0, and an open one at 3.
 fn begin_two(at: &str) {
+    // Another broker may name the leader before that has loaded the topic.
+    until("the leader serves", || (last_stable(at) >= 0).then_some(()));
     assert_eq!(produce(at, Some("x"), (7, 0, 0)), NONE);
     assert_eq!(Marker::abort(7, 0).write(at), NONE);
     assert_eq!(produce(at, Some("y"), (8, 0, 0)), NONE);
