@@ -1,7 +1,7 @@
 //! The offline checker: is a history one that a correct log could have given?
 //!
 //! Owns: checks C1-C4, C13, C14, C17, C22, the groups' C9-C12, the transactions' C5, C6 and C11, the queues'
-//! C18-C21, the second tier's C23 and C24, the payloads' C25, a restore's C26-C29 and availability's C30 and
+//! C18-C21, tiered storage's C23 and C24, the payloads' C25, a restore's C26-C29 and availability's C30 and
 //! C31 of a history. Never: runs anything, or knows where a history came from.
 //! Each check is linear, or n log n, per partition.
 

@@ -109,7 +109,7 @@ impl Beside {
         }
         let shown = shown(command);
         say(&format!("--- beside: {shown}"));
-        forget_who_we_are(&mut low);
+        remove_package_variables(&mut low);
         let child = low.stdout(file.try_clone()?).stderr(file).spawn();
         Ok(Self { child: child.with_context(|| format!("{shown} does not start"))?, shown, output })
     }
@@ -150,7 +150,7 @@ pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
 /// # Errors
 /// It does not start, or ends with another status than 0.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
-    forget_who_we_are(command);
+    remove_package_variables(command);
     let status = command.status().with_context(|| format!("{} does not start", shown(command)))?;
     if !status.success() {
         bail!("{} ended with {status}", shown(command));
@@ -168,7 +168,7 @@ pub(crate) fn run_recorded(mut command: Command, log: &Path) -> Result<()> {
     say(&format!("--- {shown}"));
     std::fs::create_dir_all(log.parent().unwrap_or(log))?;
     let file = File::create(log)?;
-    forget_who_we_are(&mut command);
+    remove_package_variables(&mut command);
     let child = command.stdout(file.try_clone()?).stderr(file).spawn();
     let mut child = child.with_context(|| format!("{shown} does not start"))?;
     // The file is followed, because a pipe would stay open in a process that a failed test leaves behind.
@@ -202,7 +202,7 @@ fn failures(output: &str) -> String {
 
 /// Cargo tells this task which package it is. Crates whose build asks for that (ring) would be built anew by
 /// a cargo under it, and everything above them.
-fn forget_who_we_are(command: &mut Command) {
+fn remove_package_variables(command: &mut Command) {
     let ours = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     let names = std::env::vars_os().map(|(name, _)| name);
     for name in names.filter(|name| name.to_str().is_some_and(ours)) {

@@ -226,7 +226,7 @@ fn the_last_word_on_who_leads_is_what_holds() {
 }
 
 /// Some disks say only when they are to sync that there is no room. What is still there is made durable
-/// later, and whoever waits for the rest is told.
+/// later, and clients that wait for the rest are told.
 #[test]
 fn a_sync_that_finds_no_room_ends_no_service() {
     for (seed, file, kept) in [(11, ".log", false), (12, "leader-epoch", true)] {
