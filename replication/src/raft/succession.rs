@@ -224,7 +224,7 @@ async fn give_way(local: &LocalLog, (key, formed): (Uuid, Formed)) -> Result<(),
         group = %local.id,
         log_start = %marks.log_start,
         log_end = %marks.log_end,
-        "UNCLEAN ELECTION: the group was formed anew from the replica of {source} while this one was away. The \
+        "UNCLEAN ELECTION: the group was restarted from the replica of {source} while this one was away. The \
          log here, offsets {} to {}, of which at least those below {committed} were committed, is not the \
          group's any more and is replaced by that of {source}",
         marks.log_start,
